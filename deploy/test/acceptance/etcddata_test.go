@@ -42,6 +42,7 @@ type swap struct {
 // onEtcd runs a test on a new cluster of each etcd release.
 func onEtcd(t *testing.T, opts harness.Options, test func(*testing.T, *swap)) {
 	tier.Etcd.Require(t)
+	requireTargets(t, harness.Compact)
 	for _, kind := range []harness.Kind{harness.Etcd34, harness.Etcd37} {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()

@@ -13,10 +13,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/harness"
 )
 
-// onFaultTargets runs a test on a new cluster of each kind that has processes to
-// kill. On etcd it tests the test.
+// onFaultTargets is onFresh for tests that kill processes. A run on etcd checks the test itself.
 func onFaultTargets(t *testing.T, test func(*testing.T, *target), kinds ...harness.Kind) {
-	for _, kind := range kinds {
+	for _, kind := range requireTargets(t, kinds...) {
 		opts := harness.Options{ElectionTimeout: 500 * time.Millisecond}
 		if kind == harness.Split {
 			// Here no write may fail. A gateway refuses writes after one election timeout without a

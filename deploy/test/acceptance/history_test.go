@@ -23,6 +23,7 @@ const otherHistory = "different history"
 // TestOneMemberWithAnotherHistory gives one of three members a history of its own. The other two
 // must keep running and serve their own data, across a restart too.
 func TestOneMemberWithAnotherHistory(t *testing.T) {
+	requireTargets(t, harness.Compact)
 	t.Parallel()
 	restore := func(t *testing.T, tg *target, backup, member string) {
 		noError(t, os.RemoveAll(tg.DataDir(member)))

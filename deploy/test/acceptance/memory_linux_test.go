@@ -66,6 +66,7 @@ func (s *scene) wantDeletes(what string, events clientv3.WatchChan, keys, nameBy
 // asks for the previous values.
 func TestDeletesStayWithinTheMemoryBudget(t *testing.T) {
 	tier.Long.Require(t)
+	requireTargets(t, harness.Compact, harness.Split)
 	deleteRange := func(s *scene, _ clientv3.LeaseID) error {
 		_, err := s.tg.client.Delete(s.ctx, s.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV())
 		return err

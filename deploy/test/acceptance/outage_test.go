@@ -24,6 +24,7 @@ const requestTimeoutMin = 5 * time.Second
 // that timeout, and then get etcd's error. clientv3 must get its responses when the members return.
 func TestOutage(t *testing.T) {
 	tier.Slow.Require(t)
+	kinds := requireTargets(t, harness.Compact, harness.Split, harness.Etcd37)
 	t.Parallel()
 	for name, o := range map[string]outage{
 		"dead":   {func(tg *target, name string) error { return tg.Kill(t.Context(), name) }, (*target).Restart},
@@ -31,7 +32,7 @@ func TestOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			onFresh(t, harness.Options{Members: 3}, o.run, harness.Compact, harness.Split, harness.Etcd37)
+			onFresh(t, harness.Options{Members: 3}, o.run, kinds...)
 		})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -27,15 +26,9 @@ import (
 func TestSnapshotsMoveBetweenEtcdAndQuartet(t *testing.T) {
 	tier.Etcdctl.Require(t)
 	t.Parallel()
-	for _, kind := range []harness.Kind{harness.Compact, harness.Etcd34} {
-		if !slices.Contains(current.kinds, kind) {
-			t.Skipf("%s is not among the targets", kind)
-		}
-	}
-	for _, from := range []harness.Kind{harness.Compact, harness.Etcd34, harness.Etcd37} {
-		if !slices.Contains(current.kinds, from) {
-			continue
-		}
+	requireTargets(t, harness.Compact)
+	requireTargets(t, harness.Etcd34)
+	for _, from := range requireTargets(t, harness.Compact, harness.Etcd34, harness.Etcd37) {
 		t.Run("from "+string(from), func(t *testing.T) {
 			tg := startFresh(t, harness.Options{Kind: from, Members: 1})
 			file := filepath.Join(t.TempDir(), "snapshot.db")

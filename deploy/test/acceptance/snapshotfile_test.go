@@ -87,9 +87,7 @@ func writeEtcdDB(t *testing.T, path string, records ...etcdRecord) string {
 // quartetProgram returns the quartet binary. It skips the test unless compact mode is a target.
 func quartetProgram(t *testing.T) string {
 	t.Helper()
-	if !slices.Contains(current.kinds, harness.Compact) {
-		t.Skip("compact is not among the targets")
-	}
+	requireTargets(t, harness.Compact)
 	program, err := current.bins.Of(t.Context(), harness.Compact)
 	if err != nil {
 		t.Fatal(err)
@@ -261,9 +259,7 @@ func TestExistingLongNamesSurviveSnapshots(t *testing.T) {
 	file := saveSnapshot(t, first)
 	t.Run("etcd starts without them", func(t *testing.T) {
 		tier.Etcdctl.Require(t)
-		if !slices.Contains(current.kinds, harness.Etcd34) {
-			t.Skip("etcd34 is not among the targets")
-		}
+		requireTargets(t, harness.Etcd34)
 		dir := t.TempDir()
 		run(t, "etcdctl", "snapshot", "restore", file, "--data-dir", filepath.Join(dir, "data", "m1"))
 		etcd := startFresh(t, harness.Options{Kind: harness.Etcd34, Members: 1, Dir: dir})

@@ -32,6 +32,7 @@ func TestManyKillsDuringStoreMaintenance(t *testing.T) {
 // the index, and is killed again during the rebuild.
 func killDuringMaintenance(t *testing.T, rounds, keys int) {
 	t.Helper()
+	requireTargets(t, harness.Compact)
 	for _, engine := range []string{"badger", "pebble"} {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()

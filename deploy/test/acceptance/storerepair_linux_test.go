@@ -16,7 +16,8 @@ func TestCorruptStoreRepairsItself(t *testing.T) {
 	tier.Long.Require(t)
 	t.Parallel()
 	const keys = 40_000
-	for kind, victim := range map[harness.Kind]string{harness.Compact: "m3", harness.Split: "stored-3"} {
+	for _, kind := range requireTargets(t, harness.Compact, harness.Split) {
+		victim := map[harness.Kind]string{harness.Compact: "m3", harness.Split: "stored-3"}[kind]
 		onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
 			s := newScene(t, tg)
 			s.ctx = patientContext(t)

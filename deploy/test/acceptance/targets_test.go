@@ -164,14 +164,24 @@ func onEach(t *testing.T, test func(*testing.T, *target)) {
 	}
 }
 
-// onFresh runs a test on a new cluster of every target among kinds (all if none
-// are given), which the test may harm.
+// requireTargets returns the selected targets among kinds, and skips the test if there is none.
+// Without kinds, it accepts every target that the suite can start.
+func requireTargets(t *testing.T, kinds ...harness.Kind) []harness.Kind {
+	t.Helper()
+	if len(kinds) == 0 {
+		kinds = harness.Kinds()
+	}
+	selected := slices.DeleteFunc(slices.Clone(current.kinds), func(kind harness.Kind) bool { return !slices.Contains(kinds, kind) })
+	if len(selected) == 0 {
+		t.Skipf("set -targets to one of %v to run this test", kinds)
+	}
+	return selected
+}
+
+// onFresh runs a test on a new cluster of each target that requireTargets returns. The test may harm the cluster.
 func onFresh(t *testing.T, opts harness.Options, test func(*testing.T, *target), kinds ...harness.Kind) {
 	t.Helper()
-	for _, kind := range current.kinds {
-		if len(kinds) > 0 && !slices.Contains(kinds, kind) || kind == harness.Running {
-			continue
-		}
+	for _, kind := range requireTargets(t, kinds...) {
 		t.Run(string(kind), func(t *testing.T) {
 			opts := opts
 			opts.Kind = kind

@@ -61,7 +61,7 @@ func RunInProcess(t *testing.T, d engine.Driver) {
 	}
 	t.Run("Options", func(t *testing.T) {
 		if d.CheckOptions == nil {
-			return
+			t.Skip("the engine has no CheckOptions")
 		}
 		if err := d.CheckOptions(nil); err != nil {
 			t.Errorf("CheckOptions refuses the defaults: %v", err)
