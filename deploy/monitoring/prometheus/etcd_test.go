@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"flag"
 	"fmt"
 	"math"
 	"net/http"
@@ -83,10 +82,8 @@ var troubles = []struct{ name, expr string }{
 
 const seenWithoutQuorum = 4
 
-var oracleFlag = flag.Bool("oracle", false, "ask an etcd, too, which takes a minute: for whoever changes the queries")
-
-// TestDashboardAndAlertsOfEtcd lets a Prometheus watch a cluster that is well, and then one
-// that has lost its quorum.
+// TestDashboardAndAlertsOfEtcd runs etcd's queries on a healthy cluster, and again after the cluster has lost its quorum.
+// With the group Etcd, a run on etcd checks the queries themselves.
 func TestDashboardAndAlertsOfEtcd(t *testing.T) {
 	tier.Prometheus.Require(t)
 	if testing.Short() || harness.Instrumented {
@@ -95,7 +92,7 @@ func TestDashboardAndAlertsOfEtcd(t *testing.T) {
 	binaries := harness.NewBinaries(t.TempDir())
 	binaries.Fetch = os.Getenv("CI") == "true"
 	kinds := []harness.Kind{harness.Compact}
-	if *oracleFlag {
+	if tier.Etcd.Selected() {
 		kinds = append(kinds, harness.Etcd37)
 	}
 	for _, kind := range kinds {

@@ -12,7 +12,6 @@
 //	-targets    the kinds of cluster to test (or ACCEPTANCE_TARGETS)
 //	-engine     the storage engines of Quartet's members, separated by commas (or ACCEPTANCE_ENGINE)
 //	-endpoints  a running cluster, such as that of docker-compose.yml; only harmless tests run on it
-//	-full       use the full data sizes (or ACCEPTANCE_FULL)
 //
 // # Writing tests
 //

@@ -38,10 +38,10 @@ func runScript(t *testing.T, tg *target, script string) {
 		Files:    []string{script},
 		Deadline: time.Now().Add(testWithin),
 		Condition: func(cond string) (bool, error) {
-			if cond != "full" {
+			if cond != "large" {
 				return false, fmt.Errorf("unknown condition %q", cond)
 			}
-			return *fullFlag, nil
+			return tier.Large.Selected(), nil
 		},
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("ETCDCTL_API", "3")

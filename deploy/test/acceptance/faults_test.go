@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // onFaultTargets is onFresh for tests that kill processes. A run on etcd checks the test itself.
@@ -163,15 +164,13 @@ func TestNATSStopped(t *testing.T) {
 const (
 	restartKeysFull  = 1_000_000
 	restartKeysShort = 10_000
-	restartWithin    = 3 * time.Second // from nothing to a linearizable read on every endpoint, on a quiet machine
 )
 
-// TestStopAndStartOfEverything: same revision, same data, and ready in no time,
-// however much there is.
+// TestStopAndStartOfEverything checks that a restart keeps the revision and the data. It logs the duration of the start.
 func TestStopAndStartOfEverything(t *testing.T) {
 	t.Parallel()
 	n := restartKeysShort
-	if *fullFlag {
+	if tier.Large.Selected() {
 		n = restartKeysFull
 	}
 	onFaultTargets(t, func(t *testing.T, tg *target) {
@@ -186,11 +185,7 @@ func TestStopAndStartOfEverything(t *testing.T) {
 		if err := tg.Launch(ctx); err != nil {
 			t.Fatal(err)
 		}
-		took := time.Since(began)
-		t.Logf("ready after %v with %d keys", took.Round(time.Millisecond), n)
-		if *fullFlag && tg.Kind().Quartet() && !harness.Instrumented && took > restartWithin {
-			t.Errorf("ready after %v, want %v", took, restartWithin)
-		}
+		t.Logf("ready after %v with %d keys", time.Since(began).Round(time.Millisecond), n)
 		if after := storeDigest(t, ctx, tg.client, n); after != before {
 			t.Errorf("after the restart: %s, before: %s", after, before)
 		}

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 // relative to the start, is compared between all of them.
 func TestKubernetesShapedLoad(t *testing.T) {
 	n := objectsShort
-	if *fullFlag {
+	if tier.Large.Selected() {
 		n = objectsFull
 	}
 	digests := map[harness.Kind]string{}

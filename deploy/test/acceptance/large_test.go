@@ -117,11 +117,11 @@ func TestSlowAnswersCome(t *testing.T) {
 	}, harness.Compact)
 }
 
-// TestRevokeOfManyKeysIsWatched in one response, and later as history. -full has 1,000,000.
+// TestRevokeOfManyKeysIsWatched expects all deletions in one response, both live and from the history.
 func TestRevokeOfManyKeysIsWatched(t *testing.T) {
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		s, keys := newScene(t, tg), 30_000
-		if *fullFlag {
+		if tier.Large.Selected() {
 			s.ctx, keys = slowContext(t), 1_000_000
 		}
 		lease := clientv3.LeaseID(s.grant(600))
@@ -147,12 +147,12 @@ func TestRevokeOfManyKeysIsWatched(t *testing.T) {
 	}, harness.Split)
 }
 
-// TestLargestRequestIsWrittenAndWatched with the highest limit that a gateway takes.
+// TestLargestRequestIsWrittenAndWatched uses the highest --max-request-bytes that a gateway accepts.
 func TestLargestRequestIsWrittenAndWatched(t *testing.T) {
-	if !*fullFlag {
-		t.Skip("needs -full: on a busy machine such a put takes longer than a request may")
-	}
-	onFresh(t, one, func(t *testing.T, tg *target) {
+	tier.Large.Require(t)
+	// On a busy machine, such a put takes longer than the default timeout.
+	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
 		const limit, around = 32 << 20, 15 // bytes of a put of k beside its value, as a command
 		s, must := newScene(t, tg), newUsers(t, tg).must
 		must(nil, errors.Join(tg.Kill(s.ctx, "gatewayd-1"), tg.RestartWith("gatewayd-1", fmt.Sprint("--max-request-bytes=", limit))))

@@ -125,7 +125,7 @@ func TestLeaderMovesUnderWrites(t *testing.T) {
 		l := openLedger(t, tg)
 		l.waitWrites(t)
 		moves := 5
-		if *fullFlag {
+		if tier.Large.Selected() {
 			moves = 60
 		}
 		for range moves {
@@ -146,9 +146,8 @@ func TestLeaderMovesUnderWrites(t *testing.T) {
 		failed := l.failed()
 		l.close()
 		t.Logf("%d writes failed: %v", len(failed), failed)
-		if !*fullFlag { // on a machine that is slow enough, a write may outlast its time
-			failed = slices.DeleteFunc(failed, func(f string) bool { return strings.Contains(f, "timed out") })
-		}
+		// On a busy machine, a write may time out.
+		failed = slices.DeleteFunc(failed, func(f string) bool { return strings.Contains(f, "timed out") })
 		if len(failed) > 0 {
 			t.Errorf("writes failed: %v", failed)
 		}

@@ -2,7 +2,6 @@ package acceptance
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"slices"
 	"sync"
@@ -15,15 +14,16 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-var stormFlag = flag.Int("storm", 500, "leases that end together; 100000 is what is promised for")
-
 // TestLeaseStorm lets many leases, each with a key, end within a second: none
 // early, none left, and writes go on. How late they are and what writes cost
 // meanwhile is logged.
 func TestLeaseStorm(t *testing.T) {
 	tier.Slow.Require(t)
 	onEach(t, func(t *testing.T, tg *target) {
-		n := *stormFlag
+		n := 500
+		if tier.Large.Selected() {
+			n = 100_000
+		}
 		s := &storm{t: t, cl: tg.client, prefix: fmt.Sprintf("storm-%d/", time.Now().UnixNano()), leases: make(map[string]*stormLease)}
 		ctx, cancel := context.WithTimeout(t.Context(), testWithin+time.Duration(n)*10*time.Millisecond)
 		defer cancel()

@@ -88,7 +88,7 @@ type alive struct{ after, within time.Duration }
 
 // keepAliveOfKubernetes is what Kubernetes' API server has, or as little as gRPC allows.
 func keepAliveOfKubernetes() alive {
-	if *fullFlag {
+	if tier.Large.Selected() {
 		return alive{30 * time.Second, 10 * time.Second}
 	}
 	return alive{10 * time.Second, 3 * time.Second}
@@ -227,7 +227,7 @@ func TestClientsOutliveGatewaysWithNames(t *testing.T) {
 				each(tg.Restart, name, everyCall, resumeWithin)
 				waitGateway(t, urls[i], config)
 			}
-			if i > 0 && !*fullFlag { // one takes as long as Kubernetes' clients need to see it
+			if i > 0 && !tier.Large.Selected() { // one takes as long as Kubernetes' clients need to see it
 				continue
 			}
 			t.Logf("%s is stopped", name)

@@ -9,17 +9,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // TestWatchersOfARestartedGatewayShareHistory: all come back at once, each gets what it has
-// missed, with prev_kv, and a store is asked far less often than there are watchers. With
-// -full they are 10,000, and get a million events.
+// missed, with prev_kv, and a store is asked far less often than there are watchers. In the
+// group Large, 10,000 watchers get a million events.
 func TestWatchersOfARestartedGatewayShareHistory(t *testing.T) {
 	t.Parallel()
 	const connections, missed = 100, 100
 	watchers := 1000
-	if *fullFlag {
+	if tier.Large.Selected() {
 		watchers = 10_000
 	}
 	onFresh(t, harness.Options{Members: 1, Gateways: 2}, func(t *testing.T, tg *target) {

@@ -33,9 +33,6 @@ func firstEngine() string { return harness.Options{Engine: *engineFlag}.EngineOf
 var endpointsFlag = flag.String("endpoints", "",
 	"comma-separated host:port of a running Quartet: only what harms no cluster runs, and on that one")
 
-var fullFlag = flag.Bool("full", os.Getenv("ACCEPTANCE_FULL") != "",
-	"the sizes that the promises name (100,000 objects, 1,000,000 keys) and the scripts that take a minute")
-
 const (
 	startWithin = 5 * time.Minute // includes building the program
 	testWithin  = time.Minute     // one test on one target, unless it asks for more

@@ -7,21 +7,25 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var (
 	recordName   = flag.String("record", "", "name of the directory in testdata that TestRecord writes")
-	recordCommit = flag.String("commit", "", "commit whose program TestRecord runs")
+	recordCommit = flag.String("commit", "HEAD", "commit whose program TestRecord runs")
 )
 
 // TestRecord writes a directory in testdata. The package comment shows the command.
+// Without -record, it discards the files, and only checks that the commit can be recorded.
 func TestRecord(t *testing.T) {
-	if *recordName == "" || *recordCommit == "" {
-		t.Skip("set -record and -commit to record fixtures")
-	}
-	program, source := buildCommit(t, *recordCommit)
 	dir, err := filepath.Abs(filepath.Join("testdata", *recordName))
 	must(t, err)
+	if *recordName == "" {
+		tier.Long.Require(t)
+		dir = t.TempDir()
+	}
+	program, source := buildCommit(t, *recordCommit)
 	must(t, os.MkdirAll(filepath.Join(dir, "data"), 0o755))
 	t.Run("data", func(t *testing.T) { recordData(t, program, source, filepath.Join(dir, "data")) })
 	t.Run("commands", func(t *testing.T) {

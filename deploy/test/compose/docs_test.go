@@ -1,22 +1,19 @@
 package compose
 
 import (
-	"flag"
 	"os"
 	"regexp"
 	"strings"
 	"testing"
-)
 
-var dockerfile = flag.Bool("dockerfile", false, "build the Dockerfile's first stage too, which takes minutes")
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
 
 var composeLine = regexp.MustCompile("docker compose ([^#`\n]*\\w)")
 
 // TestFirstStart starts without an image, so that Compose builds the whole Dockerfile, on a stand-in for its base.
 func TestFirstStart(t *testing.T) {
-	if !*dockerfile {
-		t.Skip("only with -dockerfile")
-	}
+	tier.Compose.Require(t)
 	c := newComposed(t)
 	base := c.image + "-golang"
 	c.run("deploy/test/compose/testdata/golang.sh", base)

@@ -23,6 +23,8 @@ const (
 	Slow Group = "slow"
 	// Long tests need only Go, but take too long for continuous integration.
 	Long Group = "long"
+	// Large selects the sizes that the guarantees name, such as 1,000,000 keys, and the tests that have no smaller size.
+	Large Group = "large"
 	// Compat tests compare this build with the releases, which they build from the Git history.
 	Compat Group = "compat"
 	// Docs tests run the commands of the manual.
