@@ -15,10 +15,9 @@ const inside = "QUARTET_TEST_INSIDE"
 // ErrUnavailable is returned where this machine does not let us make others.
 var ErrUnavailable = errors.New("cannot create namespaces")
 
-// InOwnNamespaces runs the calling test again, as a process that has its own network
-// and its own mounts, all of which end with it, and fails the caller if it fails. In
-// that process it returns true at once: go on. Nothing outside can be reached from
-// there; env is for what was got ready before.
+// InOwnNamespaces runs the calling test again in a child process with its own network and mount namespaces.
+// It returns true in the child, where the test continues. It returns false in the parent, which fails if the child fails.
+// The child cannot reach the host's network. env is added to the child's environment.
 func InOwnNamespaces(t *testing.T, env ...string) (bool, error) {
 	if os.Getenv(inside) == t.Name() {
 		if err := settle(); err != nil {
@@ -33,7 +32,9 @@ func InOwnNamespaces(t *testing.T, env ...string) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	args := append(os.Args[1:len(os.Args):len(os.Args)], "-test.run=^"+t.Name()+"$", "-test.count=1", "-test.testlogfile=")
+	// With the -test.v of "go test -json", the child's output would count as further results of the test.
+	args := append(os.Args[1:len(os.Args):len(os.Args)], "-test.run=^"+t.Name()+"$", "-test.count=1", "-test.testlogfile=",
+		fmt.Sprint("-test.v=", testing.Verbose()))
 	again := exec.CommandContext(t.Context(), self, args...)
 	again.Env = append(append(os.Environ(), inside+"="+t.Name()), env...)
 	again.Stdout, again.Stderr = t.Output(), t.Output()
