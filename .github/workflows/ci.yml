@@ -4,9 +4,11 @@ on:
   push:
     branches: [main]
   pull_request:
-  # The weekly run finds vulnerabilities that were published after the last commit.
+  # The weekly run and a manual run add the parts of .ci/full.
+  # The weekly run also finds vulnerabilities that were published after the last commit.
   schedule:
     - cron: "17 5 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -17,19 +19,49 @@ concurrency:
   cancel-in-progress: true
 
 jobs:
-  run:
-    if: github.event_name != 'schedule'
+  plan:
     runs-on: ubuntu-24.04
-    # A run with a cold build cache takes about 30 minutes.
-    timeout-minutes: 90
+    timeout-minutes: 5
+    outputs:
+      parts: ${{ steps.list.outputs.parts }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        name: List the parts
+        env:
+          FULL: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+        run: |
+          names=run
+          if "$FULL"; then names+=" $(.ci/full --list)"; fi
+          docker=$(.ci/full --list-docker)
+          parts=$(jq -cn --arg names "$names" --arg docker "$docker" \
+            '$names / " " | map({name: ., docker: IN(($docker / " ")[])})')
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
+
+  test:
+    name: ${{ matrix.name }}
+    needs: plan
+    strategy:
+      fail-fast: false
+      matrix:
+        include: ${{ fromJSON(needs.plan.outputs.parts) }}
+    # The part kubernetes needs cgroup v1, which GitHub's runners lack. It fails unless the repository's variable
+    # KUBERNETES_RUNNER is the label of a runner with cgroup v1, Docker, apt and sudo.
+    runs-on: ${{ matrix.name == 'kubernetes' && vars.KUBERNETES_RUNNER || 'ubuntu-24.04' }}
+    # With a cold build cache, .ci/run takes about 30 minutes.
+    timeout-minutes: ${{ matrix.name == 'run' && 90 || 240 }}
     container:
       # Debian 12 has etcd 3.4, and the version of protoc that the generated files name.
-      image: debian:12
+      # The parts with Docker need the runner's ports and paths. Their image is empty, so they run without a container.
+      image: ${{ !matrix.docker && 'debian:12' || '' }}
       # The tests create namespaces, and open /dev/fuse and /dev/net/tun. The init process reaps the orphans of killed processes.
       options: --privileged --init
     steps:
-      # Without Git, the checkout would download an archive. .ci/run installs its other packages itself.
+      # Without Git, the checkout would download an archive. The scripts install their other packages themselves.
       - name: Install Git and basic tools
+        if: ${{ !matrix.docker }}
         run: |
           apt-get update -qq
           apt-get install -y -qq --no-install-recommends ca-certificates git procps zstd
@@ -45,7 +77,32 @@ jobs:
           cache-dependency-path: |
             **/go.sum
             .ci/run
-      - run: .ci/run
+      - if: matrix.name == 'run'
+        run: .ci/run
+      - if: matrix.name != 'run' && !matrix.docker
+        run: .ci/full ${{ matrix.name }}
+      - if: matrix.docker
+        run: sudo --preserve-env env "PATH=$PATH" .ci/full ${{ matrix.name }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.name }}
+          path: .ci/records
+          include-hidden-files: true
+          if-no-files-found: error
+
+  complete:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    needs: test
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: .ci/records
+      - run: .ci/complete
 
   govulncheck:
     runs-on: ubuntu-24.04
