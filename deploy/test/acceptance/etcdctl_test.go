@@ -33,10 +33,13 @@ func TestEtcdctl(t *testing.T) {
 	})
 }
 
+// scriptWithin limits one script. The load of perf.txt alone lasts a minute.
+const scriptWithin = 5 * time.Minute
+
 func runScript(t *testing.T, tg *target, script string) {
 	testscript.Run(t, testscript.Params{
 		Files:    []string{script},
-		Deadline: time.Now().Add(testWithin),
+		Deadline: time.Now().Add(scriptWithin),
 		Condition: func(cond string) (bool, error) {
 			if cond != "large" {
 				return false, fmt.Errorf("unknown condition %q", cond)
