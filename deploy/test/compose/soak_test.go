@@ -65,8 +65,7 @@ func TestSoak(t *testing.T) {
 	}
 	visitors.stop()
 	visitors.check(t)
-	ended := time.Now()
-	defer s.requireFlat(began, ended, min(*soakFor/3, windowMax)) // last, because a failed test runs no command of the guide
+	s.requireFlat(began, time.Now(), min(*soakFor/3, windowMax))
 	s.requireSameAfterRestore()
 }
 
@@ -177,7 +176,8 @@ func (s *soaked) requireSameAfterRestore() {
 	s.must(err)
 	s.waitBackedUp(s.root, "/data/backups")
 	s.compose("exec", "-T", "backup", "quartet", "backup", "verify", "--from=/data/backups")
-	s.shell(strings.Replace(s.blocks("Restore")[0], "--from", fmt.Sprintf("--bump-revision 0 --to-revision %d --from", before.Header.Revision), 1))
+	flags := fmt.Sprintf("--bump-revision 0 --to-revision %d --from", before.Header.Revision)
+	s.run("sh", "-ec", s.adapt(strings.Replace(s.blocks("Restore")[0], "--from", flags, 1))) // shell would stop at an earlier finding
 	after, err := s.root.Get(s.ctx, "", clientv3.WithPrefix(), clientv3.WithRev(before.Header.Revision))
 	s.must(err)
 	if fmt.Sprint(before.Kvs) != fmt.Sprint(after.Kvs) {

@@ -94,15 +94,20 @@ func (w *Workload) sameEverywhere(ctx context.Context, endpoints []string, membe
 	}
 }
 
-// hashAll returns the endpoints by the hashes of their stores.
+// hashAll returns the endpoints by the hashes of their stores. It fails if a compaction makes the hashes incomparable.
 func (w *Workload) hashAll(ctx context.Context, endpoints []string, members int, revision int64) (map[uint32][]string, error) {
 	hashes, asked := make(map[uint32][]string), make(map[uint64]bool)
+	compacted := make(map[int64]bool)
 	for _, endpoint := range endpoints {
 		resp, err := w.clients[0].HashKV(ctx, endpoint, revision)
 		if err != nil {
 			return nil, fmt.Errorf("no hash of %s: %w", endpoint, err)
 		}
 		hashes[resp.Hash], asked[resp.Header.MemberId] = append(hashes[resp.Hash], endpoint), true
+		compacted[resp.CompactRevision] = true
+	}
+	if len(compacted) > 1 {
+		return nil, fmt.Errorf("the stores are compacted to different revisions: %v", slices.Sorted(maps.Keys(compacted)))
 	}
 	if len(asked) < members {
 		return nil, fmt.Errorf("the endpoints are bound to %d of %d members", len(asked), members)
