@@ -21,6 +21,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
+// furnishedTTL, in seconds, outlasts the test, which may have to build three releases of etcd.
+const furnishedTTL = 6000
+
 // TestSnapshotsMoveBetweenEtcdAndQuartet saves a cluster with etcdctl and makes a
 // new cluster of the file, with each side's tools.
 func TestSnapshotsMoveBetweenEtcdAndQuartet(t *testing.T) {
@@ -151,7 +154,7 @@ func furnish(t *testing.T, tg *target) furnished {
 		}
 	}
 	f := furnished{lease: 4711}
-	ok(pb.NewLeaseClient(tg.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(f.lease), TTL: 600}))
+	ok(pb.NewLeaseClient(tg.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(f.lease), TTL: furnishedTTL}))
 	for i := range 60 {
 		ok(tg.client.Put(ctx, fmt.Sprintf("key%02d", i%20), fmt.Sprintf("value %d", i)))
 	}
@@ -237,7 +240,7 @@ func (f *furnished) check(t *testing.T, tg *target, revision int64) {
 		t.Errorf("a revision of the old cluster: %v", err)
 	}
 	lease, err := tg.client.TimeToLive(ctx, f.lease, clientv3.WithAttachedKeys())
-	if err != nil || lease.GrantedTTL != 600 || len(lease.Keys) != 1 {
+	if err != nil || lease.GrantedTTL != furnishedTTL || len(lease.Keys) != 1 {
 		t.Errorf("lease %+v, %v", lease, err)
 	}
 	role, err := tg.client.RoleGet(ctx, "reader")
