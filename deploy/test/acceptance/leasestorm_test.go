@@ -60,7 +60,10 @@ type stormLease struct {
 	ttl         time.Duration
 }
 
-// grant makes n leases that end within the second after end.
+// stormTTLMin leaves time for the put of a lease that a slow machine grants late.
+const stormTTLMin = 5 * time.Second
+
+// grant creates n leases with one key each. They expire within the second after end, unless they are granted too late.
 func (s *storm) grant(ctx context.Context, n int, end time.Time) {
 	const workers = 512
 	var wg sync.WaitGroup
@@ -68,7 +71,7 @@ func (s *storm) grant(ctx context.Context, n int, end time.Time) {
 		wg.Go(func() {
 			for i := w; i < n; i += workers {
 				l := &stormLease{asked: time.Now()}
-				l.ttl = time.Until(end).Truncate(time.Second) + time.Second
+				l.ttl = max(time.Until(end).Truncate(time.Second)+time.Second, stormTTLMin)
 				granted, err := s.cl.Grant(ctx, int64(l.ttl/time.Second))
 				if err != nil {
 					s.t.Errorf("grant: %v", err)
