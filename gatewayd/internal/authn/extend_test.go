@@ -9,6 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/metadata"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 )
@@ -95,7 +99,8 @@ func (f *tokenFixture) useForAnHour(ctx context.Context) {
 }
 
 func (f *tokenFixture) openStream() context.Context {
-	ctx := f.gateway.openStream(f.t.Context(), f.state)
+	ctx := metadata.NewIncomingContext(f.t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, f.token))
+	ctx = f.gateway.openStream(ctx, f.state)
 	f.want(ctx, true, "at the start of a stream")
 	return ctx
 }

@@ -80,12 +80,16 @@ type stream struct {
 
 type streamKey struct{}
 
-// openStream returns the context of a new stream. An invalid token is refused by the stream's requests.
+// openStream adds the state of a new stream's token to ctx. A stream without a token needs no state.
+// openStream does not refuse an invalid token. The stream's requests do.
 func (g *Guard) openStream(ctx context.Context, s *auth.State) context.Context {
+	token, ok := tokenOf(ctx)
+	if !ok {
+		return ctx
+	}
 	in := &stream{opened: g.clock.Now()}
 	ctx = context.WithValue(ctx, streamKey{}, in)
-	token, ok := tokenOf(ctx)
-	if !ok || !s.Enabled {
+	if !s.Enabled {
 		return ctx
 	}
 	caller, valid := g.verify(ctx, s, token)

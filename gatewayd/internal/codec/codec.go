@@ -116,14 +116,14 @@ func (r *Response) Len() (bytes int64) {
 	return bytes
 }
 
-// Buffers implements Encoded.
+// Buffers implements Encoded. It skips empty parts, and copies none.
 func (r *Response) Buffers() mem.BufferSlice {
 	out := make(mem.BufferSlice, 0, len(r.Parts))
 	for _, p := range r.Parts {
 		switch {
 		case len(p) == 0:
 		case r.Spent:
-			out = append(out, mem.NewBuffer(&p, store.ChunkPool{}))
+			out = append(out, mem.NewBuffer(new(p), store.ChunkPool{})) // &p would move every p to the heap
 		default:
 			out = append(out, mem.SliceBuffer(p))
 		}
