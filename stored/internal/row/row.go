@@ -331,21 +331,31 @@ func (h History) Rows(revision int64) iter.Seq2[[]byte, []byte] {
 	return h.RowsOf(revision, slices.Values(h.Changes))
 }
 
-// RowsOf is Rows for a sequence of changes instead of h.Changes. It keeps the changes of one row at a time.
+// RowsOf returns the history rows of a revision like Rows, but ignores h.Changes and reads changes instead.
+// It holds the changes of only one row in memory.
 func (h History) RowsOf(revision int64, changes iter.Seq[Change]) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
-		some, key, part, bytes := h, HistoryKey(revision), 1, 0
-		some.Changes = nil
+		// Each variable that the loop changes is an allocation, so they share a struct.
+		next := struct {
+			History
+			key         []byte
+			part, bytes int
+		}{History: h, key: HistoryKey(revision)}
+		next.Changes = nil
 		for c := range changes {
-			if len(some.Changes) == HistoryChangesMax || bytes >= HistoryBytesMax {
-				if !yield(key, some.Encode()) {
+			if len(next.Changes) == HistoryChangesMax || next.bytes >= HistoryBytesMax {
+				if !yield(next.key, next.Encode()) {
 					return
 				}
-				some.Changes, key, part, bytes = some.Changes[:0], HistoryPartKey(revision, part), part+1, 0
+				next.part++
+				next.key = HistoryPartKey(revision, next.part)
+				next.Changes = next.Changes[:0]
+				next.bytes = 0
 			}
-			some.Changes, bytes = append(some.Changes, c), bytes+len(c.Key)
+			next.Changes = append(next.Changes, c)
+			next.bytes += len(c.Key)
 		}
-		yield(key, some.Encode())
+		yield(next.key, next.Encode())
 	}
 }
 
