@@ -22,11 +22,14 @@ const (
 	tagPrevKv    = 4<<3 | uint64(protowire.BytesType)
 )
 
-// Unmarshal is like proto.Unmarshal, but the events of b refer to data, which must not change afterwards. It drops the
-// unknown fields of revisions and events.
+// othersBytesUsual holds the fields of an ordinary batch other than its revisions.
+const othersBytesUsual = 128
+
+// Unmarshal decodes a batch without copying its keys and values, so data must not change afterwards. Unlike
+// proto.Unmarshal, it drops the unknown fields of revisions and events.
 func Unmarshal(data []byte, b *buspb.Batch) error {
 	var revisions []*buspb.Revision
-	var others []byte
+	others := make([]byte, 0, othersBytesUsual)
 	var err error
 	for f := (fields{data: data, err: &err}); f.next(); {
 		if f.tag == tagRevisions {
