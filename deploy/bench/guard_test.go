@@ -1,99 +1,149 @@
 package bench
 
 import (
+	"context"
 	"encoding/json"
 	"flag"
+	"maps"
 	"math"
 	"os"
-	"regexp"
 	"runtime"
-	"strconv"
+	"slices"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-var rewrite = flag.Bool("rewrite", false, "make what is measured now the baseline")
+var rewrite = flag.Bool("rewrite", false, "record the measured costs as the baseline")
 
 const baselinePath = "testdata/baseline.json"
 
-// cost is that of one operation at a member.
-type cost struct {
-	Allocations float64
-	// CPU is the member's divided by its clients': etcd's client does the same work whatever
-	// Quartet does, at the same moment, and so takes the machine's speed out of the figure.
-	CPU float64
-}
-
-// By how much a cost may exceed the baseline. Batches, and so both, vary with the machine.
 const (
-	allocationsSlack = 1.15
-	cpuSlack         = 1.6
-	// guardRoundsMax: noise only adds, so the cheapest of some rounds is the cost.
-	guardRoundsMax = 6
+	// A cost may exceed its baseline by these factors.
+	countSlack = 1.07
+	cpuSlack   = 1.6
+	// recordedRounds is the number of rounds whose median becomes the baseline.
+	recordedRounds = 7
+	// checkedRoundsMax limits the rounds of a check. Each cost must be within its baseline in one of them, because
+	// other rounds may include a checkpoint or the warm-up of a cache.
+	checkedRoundsMax = 10
 )
 
-func (c cost) within(base cost) bool {
-	return c.Allocations <= base.Allocations*allocationsSlack && c.CPU <= base.CPU*cpuSlack
+// TestCostsStayWithinTheBaseline counts the allocations and the traffic of an operation. It sends one request at a time,
+// so the size of a batch does not depend on the machine's speed. The transaction of 64 puts and the 100 watchers stand
+// for large batches.
+func TestCostsStayWithinTheBaseline(t *testing.T) {
+	tier.Slow.Require(t)
+	const (
+		newKeys  = 1e12 // so many that no key is written twice
+		readKeys = 100
+	)
+	eachMode(t, func(t *testing.T, m *meter) {
+		for _, c := range []struct {
+			workload    string
+			total, keys int
+		}{
+			{"put", 1000, newKeys},
+			{"txn-64", 200, newKeys},
+			{"get", 1000, readKeys},
+			{"txn-mixed", 1000, readKeys},
+			{"keep-alive", 1000, 0},
+			{"watch", 20_000, 0},
+		} {
+			cfg := Config{At: atLeader, Conns: 1, Clients: 1, Watchers: 100, Total: c.total, Keys: c.keys, KeySize: 16, ValueSize: 256}
+			w := workloads[c.workload]
+			if c.keys == readKeys { // fill would take the new keys for these
+				w.prepare = func(ctx context.Context, l *load) error { return l.putRevisions(ctx, readKeys, readKeys) }
+			}
+			t.Run(c.workload, func(t *testing.T) {
+				holdToBaseline(t, countSlack, func() round { return m.count(t, cfg, w) })
+			})
+		}
+	})
 }
 
-// TestCostsStayWithinTheBaseline measures whole operations, from the wire to the engine. After
-// a change that is meant to move them, run it with -rewrite on a quiet machine.
-func TestCostsStayWithinTheBaseline(t *testing.T) {
+// TestCPUStaysWithinTheBaseline measures the CPU of the servers under 500 clients.
+func TestCPUStaysWithinTheBaseline(t *testing.T) {
 	tier.Long.Require(t)
-	if runtime.GOOS != "linux" || harness.Instrumented || runtime.NumCPU() != 2 && os.Getenv("CI") != "true" {
-		t.Skip("the baseline is that of an ordinary build on Linux with two cores (taskset -c 0,1)")
+	if runtime.NumCPU() != baselineCores && os.Getenv("CI") != "true" {
+		t.Skip("the baseline is for two cores (taskset -c 0,1)")
 	}
-	var baseline map[string]cost
+	cfg := Config{At: atLeader, Conns: 10, Clients: 500, Watchers: 1000, Total: 30_000, Keys: 1000, KeySize: 8, ValueSize: 256}
+	eachMode(t, func(t *testing.T, m *meter) {
+		for _, name := range []string{"put", "get", "txn-mixed", "keep-alive", "watch"} {
+			t.Run(name, func(t *testing.T) {
+				holdToBaseline(t, cpuSlack, func() round { return m.relativeCPU(t, cfg, workloads[name]) })
+			})
+		}
+	})
+}
+
+// eachMode runs a subtest on compact members and on separate daemons. Every member is needed for a quorum, because a
+// member that may lag receives larger batches on a busy machine. Only the first of the separate gateways has clients.
+func eachMode(t *testing.T, test func(*testing.T, *meter)) {
+	if runtime.GOOS != "linux" || harness.Instrumented {
+		t.Skip("the baseline is for an ordinary build on Linux")
+	}
+	binaries := harness.NewBinaries(t.TempDir())
+	for _, options := range []harness.Options{
+		{Kind: harness.Compact, Binaries: binaries, Members: 2},
+		{Kind: harness.Split, Binaries: binaries, Members: 1, Gateways: 3},
+	} {
+		t.Run(string(options.Kind), func(t *testing.T) { test(t, startMeter(t, options)) })
+	}
+}
+
+// holdToBaseline fails if a cost exceeds the test's baseline in every round. With -rewrite, it records the baseline.
+func holdToBaseline(t *testing.T, slack float64, run func() round) {
+	var baselines map[string]costs
 	text, err := os.ReadFile(baselinePath)
 	must(t, err)
-	must(t, json.Unmarshal(text, &baseline))
-	cluster, err := harness.Start(t.Context(), harness.Options{Kind: harness.Compact, Members: 1, Binaries: harness.NewBinaries(t.TempDir())})
-	must(t, err)
-	defer cluster.Close()
-	for _, name := range []string{"get", "keep-alive", "watch", "put", "txn-mixed"} {
-		least := cost{math.Inf(1), math.Inf(1)}
-		for round := 0; round < guardRoundsMax && (*rewrite || !least.within(baseline[name])); round++ {
-			c := costOf(t, cluster, workloads[name])
-			least = cost{min(least.Allocations, c.Allocations), min(least.CPU, c.CPU)}
-		}
-		t.Logf("%s: %+v, baseline %+v", name, least, baseline[name])
-		if *rewrite {
-			baseline[name] = least
-		} else if !least.within(baseline[name]) {
-			t.Errorf("%s has become dearer", name)
-		}
-	}
+	must(t, json.Unmarshal(text, &baselines))
 	if *rewrite {
-		text, err := json.MarshalIndent(baseline, "", "  ")
+		baselines[t.Name()] = medianCosts(run)
+		text, err = json.MarshalIndent(baselines, "", "  ")
 		must(t, err)
 		must(t, os.WriteFile(baselinePath, append(text, '\n'), 0o644))
+		return
+	}
+	exceeded := maps.Clone(baselines[t.Name()])
+	if len(exceeded) == 0 {
+		t.Fatal("the baseline is missing; record it with -args -rewrite")
+	}
+	for n := 1; n <= checkedRoundsMax && len(exceeded) > 0; n++ {
+		r := run()
+		for _, name := range slices.Sorted(maps.Keys(exceeded)) {
+			cost, ok := r.costs[name]
+			if !ok {
+				t.Fatalf("%s was not measured", name)
+			}
+			limit := exceeded[name]*slack + r.noise[name]
+			t.Logf("round %d: %s: %.2f, baseline %.2f, limit %.2f", n, name, cost, exceeded[name], limit)
+			if cost <= limit {
+				delete(exceeded, name)
+			}
+		}
+	}
+	if len(exceeded) > 0 {
+		t.Errorf("these costs have risen: %q; if that is intended, record them with -args -rewrite", slices.Sorted(maps.Keys(exceeded)))
 	}
 }
 
-func costOf(t *testing.T, cluster *harness.Cluster, w workload) cost {
-	cfg := DefaultConfig()
-	cfg.Conns, cfg.Clients, cfg.Keys, cfg.Total = 10, 500, 1000, 30_000
-	before := allocations(t, cluster)
-	s, err := measure(t.Context(), cfg, &target{endpoints: cluster.Endpoints(), cluster: cluster}, w)
-	must(t, err)
-	rounded := func(f float64) float64 { return math.Round(100*f) / 100 }
-	return cost{rounded((allocations(t, cluster) - before) / float64(s.ops)), rounded(float64(s.serverCPU) / float64(s.clientCPU))}
-}
-
-var mallocs = regexp.MustCompile(`(?m)^go_memstats_mallocs_total (\S+)$`)
-
-func allocations(t *testing.T, cluster *harness.Cluster) float64 {
-	text, err := httpGet(t.Context(), "http://"+cluster.Endpoints()[0]+"/metrics")
-	must(t, err)
-	found := mallocs.FindSubmatch(text)
-	if found == nil {
-		t.Fatalf("no %v in the member's metrics", mallocs)
+// medianCosts returns the median of each cost over recordedRounds, with two decimals.
+func medianCosts(run func() round) costs {
+	all := make(map[string][]float64)
+	for range recordedRounds {
+		for name, cost := range run().costs {
+			all[name] = append(all[name], cost)
+		}
 	}
-	n, err := strconv.ParseFloat(string(found[1]), 64)
-	must(t, err)
-	return n
+	medians := make(costs)
+	for name, values := range all {
+		slices.Sort(values)
+		medians[name] = math.Round(100*values[len(values)/2]) / 100
+	}
+	return medians
 }
 
 func must(t *testing.T, err error) {
