@@ -29,8 +29,15 @@ const (
 	disk       resource = "disk KiB"
 )
 
-// slack is the growth that counts as noise, in addition to a tenth.
-var slack = map[resource]float64{resident: 4 << 10, heap: 2 << 10, goroutines: 10, openFiles: 5, series: 10, disk: 8 << 10}
+// slack is the growth that is no leak, in addition to a tenth.
+var slack = map[resource]float64{
+	resident:   4 << 10,
+	heap:       2 << 10,
+	goroutines: 25, // a leader has about 22 more than a follower
+	openFiles:  5,
+	series:     50,       // a member gains about 40 when it first leads
+	disk:       20 << 10, // Badger merges its tables of about 1 MiB only when it has 16, which can take hours
+}
 
 type usage map[resource]float64
 
@@ -82,10 +89,11 @@ func (p *process) sample(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%s has exited: %w", p.name, err)
 	}
-	files, err := os.ReadDir(p.path("fd"))
+	files, err := filepath.Glob(p.path("fd/*"))
 	if err != nil {
 		return err
 	}
+	files = slices.DeleteFunc(files, isIndexTable)
 	u := usage{
 		resident:  numberAfter(string(status), "RssAnon:"),
 		openFiles: float64(len(files)),
@@ -96,6 +104,12 @@ func (p *process) sample(ctx context.Context) error {
 		return nil
 	}
 	return p.scrape(ctx, u)
+}
+
+// isIndexTable reports whether a file descriptor refers to an existing table of an index. These count as disk use.
+func isIndexTable(descriptor string) bool {
+	target, _ := os.Readlink(descriptor)
+	return strings.HasSuffix(target, ".sst")
 }
 
 // scrape adds the resources that the process reports in its metrics.
@@ -198,7 +212,7 @@ func TestGrowthIsToldFromNoise(t *testing.T) {
 		late []float64
 		want bool
 	}{
-		{"leak", []float64{140, 160, 240}, true},
+		{"leak", []float64{150, 170, 250}, true},
 		{"noise", []float64{110, 130, 220}, false},
 		{"burst", []float64{100, 120, 900}, false},
 		{"restart in the early period", []float64{190, 195, 200}, false},
