@@ -109,10 +109,15 @@ func (all *segments) add(s kv.Span, items []keyspace.Item, used moment) {
 	all.bytes += g.cost()
 }
 
-func (all *segments) remove(g *segment) {
+// remove deletes a segment and returns its items. It empties the segment, because the trees can keep pointers to deleted
+// entries in the unused parts of their nodes.
+func (all *segments) remove(g *segment) []keyspace.Item {
 	all.byKey.Delete(g.Lo)
 	all.byUse.Delete(g)
 	all.bytes -= g.cost()
+	items := g.items
+	g.items = nil
+	return items
 }
 
 // containing returns the segment that has a key, or nil.
@@ -180,8 +185,8 @@ func (all *segments) replace(s kv.Span, items []keyspace.Item, used moment) {
 		return true
 	})
 	for _, g := range overlapping {
-		all.remove(g)
-		keep := func(rest kv.Span) { all.add(rest, inSpan(g.items, rest), moment(g.used.Load())) }
+		old := all.remove(g)
+		keep := func(rest kv.Span) { all.add(rest, inSpan(old, rest), moment(g.used.Load())) }
 		if g.Lo < s.Lo {
 			keep(kv.Span{Lo: g.Lo, Hi: s.Lo})
 		}
@@ -235,8 +240,8 @@ func (all *segments) apply(e *buspb.Event, idleBefore moment) error {
 	all.periodLeft -= periodTurnovers * costOf(&it)
 	g.items = slices.Insert(g.items, i, it)
 	if len(g.items) > segmentKeysMax {
-		all.remove(g)
-		all.add(g.Span, g.items, moment(g.used.Load()))
+		items := all.remove(g)
+		all.add(g.Span, items, moment(g.used.Load()))
 	}
 	return nil
 }
@@ -256,9 +261,9 @@ func (all *segments) shrink(g *segment) {
 		return other == g
 	})
 	if before.Hi == g.Lo {
-		all.remove(before)
+		items := all.remove(before)
 		all.remove(g)
-		all.add(kv.Span{Lo: before.Lo, Hi: g.Hi}, before.items, moment(max(before.used.Load(), g.used.Load())))
+		all.add(kv.Span{Lo: before.Lo, Hi: g.Hi}, items, moment(max(before.used.Load(), g.used.Load())))
 	}
 }
 
