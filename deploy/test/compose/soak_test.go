@@ -30,7 +30,7 @@ const (
 	roundLasts       = time.Minute
 	historyRetention = "3m"
 	roundsPerRestart = 3
-	callPause        = 60 * time.Millisecond
+	callPause        = 100 * time.Millisecond
 	sampleEvery      = 10 * time.Second
 	// windowMax limits the warm-up, and the two periods whose samples are compared. Each is at most a third of the soak.
 	windowMax = 20 * time.Minute
@@ -51,10 +51,7 @@ func TestSoak(t *testing.T) {
 	s := startSoaked(t)
 	visitors := s.startVisitors()
 	defer visitors.stop()
-	// One daemon of each kind is never restarted, nor are NATS, the balancer and the backup.
-	restarted := slices.DeleteFunc(slices.Clone(s.processes), func(p *process) bool {
-		return !strings.HasSuffix(p.name, "-2") && !strings.HasSuffix(p.name, "-3")
-	})
+	restarted := slices.DeleteFunc(slices.Clone(s.processes), func(p *process) bool { return !p.restarts })
 	began := time.Now()
 	for round := 0; time.Since(began) < *soakFor; round++ {
 		s.round(round, func() {
@@ -65,7 +62,7 @@ func TestSoak(t *testing.T) {
 	}
 	visitors.stop()
 	visitors.check(t)
-	s.requireFlat(began, time.Now(), min(*soakFor/3, windowMax))
+	s.requireFlat(began, min(*soakFor/3, windowMax))
 	s.requireSameAfterRestore()
 }
 
@@ -140,7 +137,7 @@ func (s *soaked) round(number int, fault func()) {
 	for _, gateway := range s.containers("gatewayd") {
 		gateways = append(gateways, strings.TrimSpace(s.docker("port", gateway, "2379")))
 	}
-	for _, finding := range load.Check(ctx, gateways, 0, s.t.ArtifactDir()) {
+	for _, finding := range load.Check(ctx, gateways, len(gateways), s.t.ArtifactDir()) {
 		s.t.Errorf("round %d: %s", number, finding)
 	}
 	s.t.Logf("round %d: %v", number, load)

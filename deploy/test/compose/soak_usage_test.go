@@ -2,6 +2,7 @@ package compose
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -50,11 +51,12 @@ type sample struct {
 type process struct {
 	name, container string
 	metricsPort     string // empty for NATS and the balancer, which have no metrics
+	restarts        bool
 	pid, address    string
 	samples         []sample
 }
 
-// findProcesses returns all processes that run throughout the soak, or are restarted.
+// findProcesses returns the cluster's processes. The first of each kind is never restarted.
 func (s *soaked) findProcesses() []*process {
 	all := []*process{
 		{name: "nats", container: s.container("nats")},
@@ -62,10 +64,10 @@ func (s *soaked) findProcesses() []*process {
 		{name: "backup", container: s.container("backup"), metricsPort: "2490"},
 	}
 	for i, gateway := range s.containers("gatewayd") {
-		all = append(all, &process{name: fmt.Sprint("gatewayd-", i+1), container: gateway, metricsPort: "2381"})
+		all = append(all, &process{name: fmt.Sprint("gatewayd-", i+1), container: gateway, metricsPort: "2381", restarts: i > 0})
 		for _, daemon := range []string{"consensusd", "stored", "leased"} {
 			name := fmt.Sprint(daemon, "-", i+1)
-			all = append(all, &process{name: name, container: s.container(name), metricsPort: "2490"})
+			all = append(all, &process{name: name, container: s.container(name), metricsPort: "2490", restarts: i > 0})
 		}
 	}
 	for _, p := range all {
@@ -90,8 +92,8 @@ func (p *process) sample(ctx context.Context) error {
 		return fmt.Errorf("%s has exited: %w", p.name, err)
 	}
 	files, err := filepath.Glob(p.path("fd/*"))
-	if err != nil {
-		return err
+	if len(files) == 0 {
+		return errors.Join(err, fmt.Errorf("the files of %s are not visible; run the soak as root", p.name))
 	}
 	files = slices.DeleteFunc(files, isIndexTable)
 	u := usage{
@@ -166,24 +168,26 @@ func (p *process) between(r resource, from time.Time, lasts time.Duration) (valu
 	return values
 }
 
-// grew compares two periods' sorted values. A leak raises both the lowest and the highest value. Garbage collection, a
-// burst or a restart moves only one of them.
+// grew compares two periods' sorted values. A leak raises both the lowest and the highest value, and a burst or a
+// restart moves only one of them. The highest value of the heap is an exception, because the memory budget limits it.
 func grew(r resource, early, late []float64) bool {
 	above := func(before, after float64) bool { return after > before*1.1+slack[r] }
-	return above(early[0], late[0]) && above(slices.Max(early), slices.Max(late))
+	return above(early[0], late[0]) && (r == heap || above(slices.Max(early), slices.Max(late)))
 }
 
 // requireFlat compares the last window with the one that follows the warm-up, which is the first window.
-func (s *soaked) requireFlat(began, ended time.Time, window time.Duration) {
+// It only reports the memory of a process that restarts, because each restart begins another warm-up.
+func (s *soaked) requireFlat(began time.Time, window time.Duration) {
 	for _, p := range s.processes {
 		for _, r := range slices.Sorted(maps.Keys(p.samples[0].usage)) {
 			early := p.between(r, began.Add(window), window)
-			late := p.between(r, ended.Add(-window), window)
+			late := p.between(r, time.Now().Add(-window), window)
 			if len(early) == 0 || len(late) == 0 {
 				s.t.Fatal("the soak has ended during its warm-up")
 			}
 			report := s.t.Logf
-			if grew(r, early, late) {
+			warmsUp := p.restarts && (r == heap || r == resident)
+			if grew(r, early, late) && !warmsUp {
 				report = s.t.Errorf
 				report("%s has grown:", p.name)
 			}
@@ -220,5 +224,8 @@ func TestGrowthIsToldFromNoise(t *testing.T) {
 		if grew(goroutines, early, c.late) != c.want {
 			t.Errorf("%s: grew is %v", c.name, !c.want)
 		}
+	}
+	if !grew(heap, []float64{15 << 10, 38 << 10}, []float64{22 << 10, 38 << 10}) {
+		t.Error("a leak below the memory budget is not found")
 	}
 }

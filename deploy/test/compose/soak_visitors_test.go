@@ -18,9 +18,11 @@ import (
 const (
 	keysPerVisit  = 200
 	valueBytesMax = 8 << 10
-	visitPause    = 10 * time.Millisecond
-	visitWithin   = time.Minute
-	visitTTL      = 10 // seconds
+	keyPause      = 10 * time.Millisecond
+	// visitEvery is longer than a visit, so the load does not depend on the machine's speed.
+	visitEvery  = 10 * time.Second
+	visitWithin = time.Minute
+	visitTTL    = 10 // seconds
 	// visitsKept is the number of visits whose user, role and keys exist at a time.
 	visitsKept = 10
 )
@@ -28,9 +30,10 @@ const (
 // visitors are clients that come and go. Each has its own user, role, connection, lease, watchers and key names.
 type visitors struct {
 	*soaked
-	stop   func()
-	visits int
-	failed []error
+	stop    func()
+	visits  int
+	removed int
+	failed  []error
 }
 
 // startVisitors runs one visit after another. The results may be read after stop.
@@ -43,14 +46,14 @@ func (s *soaked) startVisitors() *visitors {
 	}}
 	go func() {
 		defer close(done)
-		for ; clock.Sleep(ctx, visitPause) == nil; v.visits++ {
+		for ; ctx.Err() == nil; v.visits++ {
+			next := time.Now().Add(visitEvery)
 			err := v.visit(visitorName(v.visits))
+			err = errors.Join(err, v.removeOld())
 			if err != nil {
 				v.failed = append(v.failed, err)
 			}
-			for ctx.Err() == nil && v.remove(visitorName(v.visits-visitsKept)) != nil {
-				_ = clock.Sleep(ctx, time.Second)
-			}
+			_ = clock.Sleep(ctx, time.Until(next))
 		}
 	}()
 	return v
@@ -122,7 +125,18 @@ func useKey(ctx context.Context, cl *clientv3.Client, key string, lease clientv3
 	if err != nil {
 		return err
 	}
-	return clock.Sleep(ctx, visitPause)
+	return clock.Sleep(ctx, keyPause)
+}
+
+// removeOld removes all but the newest visits. After an error, the next call continues.
+func (v *visitors) removeOld() error {
+	for ; v.removed <= v.visits-visitsKept; v.removed++ {
+		err := v.remove(visitorName(v.removed))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // remove deletes what is left of a visit.
