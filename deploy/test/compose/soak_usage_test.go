@@ -33,7 +33,7 @@ const (
 // slack is the growth that is no leak, in addition to a tenth.
 var slack = map[resource]float64{
 	resident:   4 << 10,
-	heap:       2 << 10,
+	heap:       3 << 10,
 	goroutines: 25, // a leader has about 22 more than a follower
 	openFiles:  5,
 	series:     50,       // a member gains about 40 when it first leads

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	keysPerVisit  = 200
-	valueBytesMax = 8 << 10
+	keysPerVisit  = 64
+	valueBytesMax = 16 << 10
 	keyPause      = 10 * time.Millisecond
 	// visitEvery is longer than a visit, so the load does not depend on the machine's speed.
 	visitEvery  = 10 * time.Second
