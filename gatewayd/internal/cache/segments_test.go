@@ -12,7 +12,8 @@ import (
 
 // TestRemovedSegmentsFreeTheirValues removes segments from trees that have split their nodes, and that are still in use.
 func TestRemovedSegmentsFreeTheirValues(t *testing.T) {
-	const count, valueBytes = 1000, 1 << 10
+	const count = 1000
+	const valueBytes = 1 << 10
 	all := newSegments(1 << 30)
 	values := make(map[string]weak.Pointer[byte])
 	for i := range count {
