@@ -28,6 +28,7 @@ const (
 	openFiles  resource = "open files"
 	series     resource = "metric series"
 	disk       resource = "disk KiB"
+	backupAge  resource = "backup age s" // of the oldest base or change file
 )
 
 // slack is the growth that is no leak, in addition to a tenth.
@@ -38,6 +39,7 @@ var slack = map[resource]float64{
 	openFiles:  5,
 	series:     50,       // a member gains about 40 when it first leads
 	disk:       20 << 10, // Badger merges its tables of about 1 MiB only when it has 16, which can take hours
+	backupAge:  60,
 }
 
 type usage map[resource]float64
@@ -99,8 +101,9 @@ func (p *process) sample(ctx context.Context) error {
 	u := usage{
 		resident:  numberAfter(string(status), "RssAnon:"),
 		openFiles: float64(len(files)),
-		disk:      allocatedKiB(p.path("root/data")) + allocatedKiB(p.path("root/tmp")),
 	}
+	u.addFiles(p.path("root/data"))
+	u.addFiles(p.path("root/tmp"))
 	p.samples = append(p.samples, sample{time.Now(), u})
 	if p.metricsPort == "" {
 		return nil
@@ -145,16 +148,20 @@ func numberAfter(text, label string) float64 {
 	return number
 }
 
-// allocatedKiB is the disk space of a directory's files. It skips files that are deleted meanwhile.
-func allocatedKiB(dir string) (sum float64) {
+// addFiles adds the disk space of a directory's files. It skips files that are deleted meanwhile.
+// The size of a backup follows the rate of writes, so bases and change files count by their age instead.
+func (u usage) addFiles(dir string) {
 	_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
-		var stat syscall.Stat_t
-		if syscall.Lstat(path, &stat) == nil {
-			sum += float64(stat.Blocks) / 2
+		info, err := os.Lstat(path)
+		switch {
+		case err != nil:
+		case filepath.Ext(path) == ".base", filepath.Ext(path) == ".changes":
+			u[backupAge] = max(u[backupAge], time.Since(info.ModTime()).Seconds())
+		default:
+			u[disk] += float64(info.Sys().(*syscall.Stat_t).Blocks) / 2
 		}
 		return nil
 	})
-	return sum
 }
 
 // between returns the sorted values of a resource during a period.
