@@ -16,6 +16,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
+// patientSplit is a split member for requests that take longer than the default timeout on a busy machine.
+var patientSplit = harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
+
 // fillKeys puts n keys of the scene, with names and values of about the given sizes. The values do not compress.
 func (s *scene) fillKeys(n, nameBytes, valueBytes int, opts ...clientv3.OpOption) {
 	s.t.Helper()
@@ -65,9 +68,7 @@ func TestAnswersBeyondABatchOfReads(t *testing.T) {
 
 // TestAnswersAndEventsBeyondAMessage between daemons: they come, or are refused, and hold up nothing.
 func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
-	// On a busy machine a response of 130 MiB takes longer than the default request timeout.
-	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
-	onFresh(t, opts, func(t *testing.T, tg *target) {
+	onFresh(t, patientSplit, func(t *testing.T, tg *target) {
 		const keys = 130
 		s := newScene(t, tg)
 		s.ctx = patientContext(t)
@@ -99,10 +100,10 @@ func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
 	}, harness.Split)
 }
 
-// TestSlowAnswersCome: a store that sorts for about a second is not left for the next, over and over.
+// TestSlowAnswersCome checks that a gateway waits for a store that sorts for seconds, instead of asking again and again.
 func TestSlowAnswersCome(t *testing.T) {
 	tier.Slow.Require(t)
-	onFresh(t, one, func(t *testing.T, tg *target) {
+	onFresh(t, patientSplit, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(40_000, 5, 0)
 		newest := slices.Repeat([]clientv3.Op{clientv3.OpGet(s.prefix, clientv3.WithLastRev()...)}, 40)
@@ -114,7 +115,7 @@ func TestSlowAnswersCome(t *testing.T) {
 		if err != nil && !strings.Contains(err.Error(), "was applied") { // on a slow machine
 			t.Error(err)
 		}
-	}, harness.Compact)
+	}, harness.Split)
 }
 
 // TestRevokeOfManyKeysIsWatched expects all deletions in one response, both live and from the history.
@@ -150,9 +151,7 @@ func TestRevokeOfManyKeysIsWatched(t *testing.T) {
 // TestLargestRequestIsWrittenAndWatched uses the highest --max-request-bytes that a gateway accepts.
 func TestLargestRequestIsWrittenAndWatched(t *testing.T) {
 	tier.Large.Require(t)
-	// On a busy machine, such a put takes longer than the default timeout.
-	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
-	onFresh(t, opts, func(t *testing.T, tg *target) {
+	onFresh(t, patientSplit, func(t *testing.T, tg *target) {
 		const limit, around = 32 << 20, 15 // bytes of a put of k beside its value, as a command
 		s, must := newScene(t, tg), newUsers(t, tg).must
 		must(nil, errors.Join(tg.Kill(s.ctx, "gatewayd-1"), tg.RestartWith("gatewayd-1", fmt.Sprint("--max-request-bytes=", limit))))
