@@ -126,9 +126,8 @@ type Cluster struct {
 	}
 }
 
-// Start starts a cluster and waits until it serves. On error nothing is left
-// running, and the error holds the end of every log. It wraps ErrUnavailable if
-// the program for the kind cannot be had.
+// Start starts a cluster and waits until it serves. After an error, no process runs, and the error includes the end of
+// every log. The error wraps ErrUnavailable if the kind's program is not available.
 func Start(ctx context.Context, opts Options) (*Cluster, error) {
 	if opts.Kind == Running {
 		return attach(ctx, opts)
@@ -140,7 +139,11 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 	if err := c.plan(); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	if err := c.Launch(ctx); err != nil {
+	err = c.Launch(ctx)
+	if err == nil && c.own && (opts.SelfHeal || opts.Kind == Up || opts.Kind == Split) {
+		err = c.waitFoundersVote(ctx)
+	}
+	if err != nil {
 		logs := c.LogTails(30)
 		return nil, errors.Join(fmt.Errorf("start %s: %w\n%s", opts.Kind, err, logs), c.Close())
 	}

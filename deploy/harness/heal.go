@@ -65,6 +65,30 @@ func (c *Cluster) RestartMember(member string) (err error) {
 	return err
 }
 
+// waitFoundersVote waits until the endpoints of a new cluster belong to different voters. With self-healing, a member
+// that misses the first election joins as a learner. Until its promotion, the fault of another member costs the quorum.
+func (c *Cluster) waitFoundersVote(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, readyWithin)
+	defer cancel()
+	cl, err := c.Client()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	return waitFor(ctx, "the votes of all members", func() (bool, error) {
+		try, cancel := context.WithTimeout(ctx, askWithin)
+		defer cancel()
+		voters := make(map[uint64]bool)
+		for _, endpoint := range c.Endpoints() {
+			status, err := cl.Status(try, endpoint)
+			if err == nil && len(status.Errors) == 0 && !status.IsLearner {
+				voters[status.Header.MemberId] = true
+			}
+		}
+		return len(voters) >= min(len(c.members), c.opts.Members), c.checkRunning()
+	})
+}
+
 // WaitVoter waits until the other members list a voter with the given name and an ID other than old.
 // It returns that ID.
 func (c *Cluster) WaitVoter(ctx context.Context, member string, old uint64) (id uint64, err error) {
