@@ -6,14 +6,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
-	"time"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/planted"
 )
 
-// plantedWithin is the real time in which random seeds must find a planted bug.
-const plantedWithin = 10 * time.Minute
+// plantedRunsMax is the number of random seeds within which a planted bug must be found.
+const plantedRunsMax = 500
 
 // plainSeeds have compact members and no theme. Some bugs need an action or a monitor that the other seeds lack.
 const plainSeeds = `Theme: .*Split:false`
@@ -54,7 +53,8 @@ func build(t *testing.T, flag, value string) string {
 // expectFinding runs random seeds with matching settings until a finding matches the symptom.
 func expectFinding(t *testing.T, program, matching string, symptom *regexp.Regexp) {
 	found := false
-	campaign(t, program, plantedWithin, matching, func(seed uint64, r Result, dir string) bool {
+	next := func(run uint64) (uint64, bool) { return randomSeed(t, matching), run <= plantedRunsMax }
+	campaign(t, program, next, func(seed uint64, r Result, dir string) bool {
 		t.Logf("seed %d: %.500s", seed, r.Finding)
 		if found = symptom.MatchString(r.Finding); found {
 			check(os.RemoveAll(dir))
@@ -64,6 +64,6 @@ func expectFinding(t *testing.T, program, matching string, symptom *regexp.Regex
 		return !found
 	})
 	if !found {
-		t.Errorf("no finding matched %q within %v", symptom, plantedWithin)
+		t.Errorf("no finding matched %q in %d runs", symptom, plantedRunsMax)
 	}
 }

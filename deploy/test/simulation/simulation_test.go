@@ -46,7 +46,14 @@ func TestSimulation(t *testing.T) {
 	if seed, err := strconv.ParseUint(os.Getenv(seedVariable), 10, 64); err == nil {
 		simulate(t, seed, os.Getenv(dirVariable))
 	}
-	campaign(t, os.Args[0], *lasts, *matching, func(seed uint64, r Result, dir string) bool {
+	began := time.Now()
+	next := func(run uint64) (uint64, bool) {
+		if *lasts > 0 {
+			return cmp.Or(*onlySeed, randomSeed(t, *matching)), time.Since(began) < *lasts
+		}
+		return cmp.Or(*onlySeed, run), run == 1 || *onlySeed == 0 && run <= fixedSeeds
+	}
+	campaign(t, os.Args[0], next, func(seed uint64, r Result, dir string) bool {
 		t.Errorf("seed %d: %s\nschedule:\n  %s\nlog: %s\nagain: go test ./deploy/test/simulation -seed %d -for 10m -timeout 0",
 			seed, r.Finding, strings.Join(r.Schedule, "\n  "), filepath.Join(dir, logName), seed)
 		*failures--
@@ -54,9 +61,9 @@ func TestSimulation(t *testing.T) {
 	})
 }
 
-// campaign runs seeds with a test program, and passes each failed run to failed, until that returns false. The run's
-// directory stays. If lasts is 0, campaign runs the fixed seeds, and otherwise random seeds whose settings match.
-func campaign(t *testing.T, program string, lasts time.Duration, matching string, failed func(seed uint64, r Result, dir string) bool) {
+// campaign runs the seeds from next with a test program. Runs are numbered from 1. It passes each failed run to failed,
+// and keeps that run's directory. The campaign ends when either function returns false.
+func campaign(t *testing.T, program string, next func(run uint64) (seed uint64, ok bool), failed func(seed uint64, r Result, dir string) bool) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	began, seeds := time.Now(), make(chan uint64)
@@ -88,14 +95,12 @@ func campaign(t *testing.T, program string, lasts time.Duration, matching string
 			}
 		})
 	}
-	for n := uint64(1); ctx.Err() == nil; n++ {
-		if lasts > 0 && time.Since(began) < lasts {
-			seeds <- cmp.Or(*onlySeed, randomSeed(t, matching))
-		} else if lasts == 0 && (n == 1 || *onlySeed == 0 && n <= fixedSeeds) {
-			seeds <- cmp.Or(*onlySeed, n)
-		} else {
+	for run := uint64(1); ctx.Err() == nil; run++ {
+		seed, ok := next(run)
+		if !ok {
 			break
 		}
+		seeds <- seed
 	}
 	close(seeds)
 	running.Wait()
