@@ -15,15 +15,15 @@ import (
 // edit replaces a text that occurs once in a source file.
 type edit struct{ file, from, to string }
 
-// reverts bring back bugs that Quartet has had.
+// reverts bring back bugs that Quartet has had. A bug is sought only with seeds whose settings can reveal it.
 var reverts = []struct {
-	name, symptom string
-	edits         []edit
+	name, settings, symptom string
+	edits                   []edit
 }{
-	{"term-won-twice", `has led the term`, []edit{
+	{"term-won-twice", plainSeeds + `.*Latency:(200µs|2ms) SyncTime:30ms Distant:false Nemeses:3`, `has led the term`, []edit{
 		{"consensusd/internal/node/ready.go", "case m.GetType() == raftpb.MsgVote:", "case false:"},
 	}},
-	{"abandoned-store-serves", `had been seen|not linearizable|was acknowledged|as its change|ended after revision|has abandoned`, []edit{
+	{"abandoned-store-serves", plainSeeds, `had been seen|not linearizable|was acknowledged|as its change|ended after revision|has abandoned`, []edit{
 		{"services/logid/logid.go", "cmp.Compare(id.Term, o.Term), ", ""},
 		{"services/logid/logid.go", "id.Term >= o.Term && ", ""},
 		{"services/logid/logid.go", "id.Term == o.Term && sameLeader", "true || sameLeader"},
@@ -34,25 +34,36 @@ var reverts = []struct {
 		{"consensusd/instance.go", "v.Fed(start)", "false"},
 		{"consensusd/internal/deliver/hub.go", "if h.ReadIndex == nil {", "if true {"},
 	}},
-	{"second-cluster", `without the cluster's data|acknowledged after the loss|another history`, []edit{
+	{"second-cluster", plainSeeds, `without the cluster's data|acknowledged after the loss|another history`, []edit{
 		{"consensusd/recovery.go", "JoinOnly: c.cfg.Join, ", ""},
 		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
 	}},
-	{"ready-before-it-votes", `is ready, but`, []edit{
+	{"ready-before-it-votes", plainSeeds, `is ready, but`, []edit{
 		{"gatewayd/internal/health/checks.go", `if h.Configured == "" {`, "if true {"},
 	}},
-	{"slow-read-abandoned", `while each read of a store took`, []edit{
+	{"slow-read-abandoned", plainSeeds, `while each read of a store took`, []edit{
 		{"services/store/reader.go", "return q.wait(ctx, nil)", "return q.wait(ctx, q.overdue)"},
 		{"services/store/reader.go", "return r.link(id).submit(ctx, read, floor).wait(ctx, nil)",
 			"q := r.link(id).submit(ctx, read, floor); return q.wait(ctx, q.overdue)"},
 	}},
-	{"frozen-clients-block-reads", `beside \d+ frozen clients`, []edit{
+	{"frozen-clients-block-reads", plainSeeds, `beside \d+ frozen clients`, []edit{
 		{"gatewayd/internal/flow/unsent.go", "return a.small.bytes < allowanceBytes", "return false"},
 		{"gatewayd/internal/flow/unsent.go", "case a.large.bytes == 0 && u.overdraft == nil:", "case false:"},
 		{"gatewayd/internal/flow/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
 	}},
-	{"forced-while-copying", `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
+	{"forced-while-copying", plainSeeds, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
+	}},
+	{"restored-store-accepts-any-log", `Theme:mistakes.*LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []edit{
+		{"services/logid/origin.go", "return History{Epoch: o.Epoch,", "return false && History{Epoch: o.Epoch,"},
+		{"stored/internal/apply/machine.go", "if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch)", "if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch)"},
+	}},
+	{"log-fills-its-disk", `Theme:mistakes.*LogLagBytes:536870912.*LogDiskBytes:1.*LogBytesMax:0`, `has ended: .*no space left`, []edit{
+		{"consensusd/internal/node/room.go", "room := n.deps.Storage.Room()", "room := uint64(1 << 40)"},
+	}},
+	{"old-ancestry-conflicts", `Theme:mistakes.*Split:true.*\{Leaderships:4`, `reports different committed entries|has abandoned`, []edit{
+		{"consensusd/internal/node/conflict.go", "return ok && n.deps.Clock.Now() < until",
+			"return (ok && n.deps.Clock.Now() < until) || n.mayBeOverwrittenBy(n.cluster.logs[from])"},
 	}},
 }
 
@@ -60,35 +71,7 @@ func TestRevertedFixesAreFound(t *testing.T) {
 	tier.Seeded.Require(t)
 	for _, r := range reverts {
 		t.Run(r.name, func(t *testing.T) {
-			expectFinding(t, build(t, "-overlay", writeOverlay(t, r.edits)), plainSeeds, regexp.MustCompile(r.symptom))
-		})
-	}
-}
-
-// mistakeReverts bring back bugs that need one of the operator's mistakes, and certain settings.
-var mistakeReverts = []struct {
-	name, settings, symptom string
-	edits                   []edit
-}{
-	{"restored-store-accepts-any-log", `LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []edit{
-		{"services/logid/origin.go", "return History{Epoch: o.Epoch,", "return false && History{Epoch: o.Epoch,"},
-		{"stored/internal/apply/machine.go", "if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch)", "if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch)"},
-	}},
-	{"log-fills-its-disk", `LogLagBytes:536870912.*LogDiskBytes:1.*LogBytesMax:0`, `has ended: .*no space left`, []edit{
-		{"consensusd/internal/node/room.go", "room := n.deps.Storage.Room()", "room := uint64(1 << 40)"},
-	}},
-	{"old-ancestry-conflicts", `Split:true.*\{Leaderships:4`, `reports different committed entries|has abandoned`, []edit{
-		{"consensusd/internal/node/conflict.go", "return ok && n.deps.Clock.Now() < until",
-			"return (ok && n.deps.Clock.Now() < until) || n.mayBeOverwrittenBy(n.cluster.logs[from])"},
-	}},
-}
-
-func TestRevertedFixesAreFoundByMistakes(t *testing.T) {
-	tier.Seeded.Require(t)
-	for _, r := range mistakeReverts {
-		t.Run(r.name, func(t *testing.T) {
-			program := build(t, "-overlay", writeOverlay(t, r.edits))
-			expectFinding(t, program, "Theme:mistakes.*"+r.settings, regexp.MustCompile(r.symptom))
+			expectFinding(t, build(t, "-overlay", writeOverlay(t, r.edits)), r.settings, regexp.MustCompile(r.symptom))
 		})
 	}
 }
