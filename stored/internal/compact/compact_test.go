@@ -70,7 +70,10 @@ func open(t *testing.T, disk *rowstoretest.Disk) *store {
 
 // settle returns when the Compactor has nothing to do but wait. The Compactor sleeps between its
 // steps, so synctest.Wait would return too early.
-func settle() { time.Sleep(time.Minute + time.Second/2) }
+func settle() {
+	time.Sleep(time.Minute + time.Second/2)
+	synctest.Wait() // a sleep does not order the Compactor's writes before the test's reads
+}
 
 // start runs the Compactor until it waits. stop ends it and returns its error.
 func (s *store) start(ctx context.Context) (stop func() error) {
