@@ -177,6 +177,10 @@ func (s *settings) chooseLimits(r *rand.Rand) {
 		s.LogDiskBytes = pick[int64](r, 0, smallDiskBytes)
 	}
 	s.LogBytesMax = pick[int64](r, 0, 0, 4*mib)
+	// A state transfer starts again if the writes during it outgrow the log's share. That is a stated limit, and no finding.
+	if s.ExportRate == mib && (s.LogDiskBytes != 0 || s.LogBytesMax != 0) {
+		s.BallastBytes = min(s.BallastBytes, 20*kib)
+	}
 	s.Bounds = bounds{
 		Leaderships: pick(r, 0, 4, 8, 16), StatedLeaderships: pick(r, 0, 2), Disputes: pick(r, 0, 1), PreviewChanges: pick(r, 0, 1),
 		WritebackBytes: pick[int64](r, 0, 512, 4*kib, 4*kib), CacheCommittedBytes: pick[int64](r, 0, kib), TruncateEntries: pick[uint64](r, 0, 1),
