@@ -87,6 +87,13 @@ func (o *operator) loseMajority() {
 	o.forceOneOf(survivors, lost)
 }
 
+// loseMajorityDuringRepair wipes a member first, so a survivor may still be copying the state.
+func (o *operator) loseMajorityDuringRepair() {
+	o.wipe()
+	o.pause()
+	o.loseMajority()
+}
+
 // forceOneOf forces a new cluster on the first survivor that agrees, and empties all other members. If no survivor
 // agrees, the lost volumes are found again.
 func (o *operator) forceOneOf(survivors, lost []*machine) {

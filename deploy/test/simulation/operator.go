@@ -52,7 +52,7 @@ func (o *operator) work(ctx context.Context) {
 	case o.settings.Theme == mistakes:
 		actions = some(o.r, o.mistakes()...)
 	case o.settings.Extended:
-		actions = append(actions, o.loseMinority, pick(o.r, o.mistakes()...))
+		actions = append(actions, o.loseMinority, o.loseMajorityDuringRepair, pick(o.r, o.mistakes()...))
 	}
 	for o.unnoticed = false; !o.unnoticed && ctx.Err() == nil; {
 		if o.r.IntN(3) > 0 {

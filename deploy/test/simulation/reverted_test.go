@@ -51,7 +51,7 @@ var reverts = []struct {
 		{"gatewayd/internal/flow/unsent.go", "case a.large.bytes == 0 && u.overdraft == nil:", "case false:"},
 		{"gatewayd/internal/flow/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
 	}},
-	{"forced-while-copying", plainSeeds, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
+	{"forced-while-copying", `Theme: .*Members:3 .*Split:false.*SelfHeal:true`, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
 	}},
 	{"restored-store-accepts-any-log", `Theme:mistakes.*LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []edit{
