@@ -51,7 +51,7 @@ func TestSimulation(t *testing.T) {
 		if *lasts > 0 {
 			return cmp.Or(*onlySeed, randomSeed(t, *matching)), time.Since(began) < *lasts
 		}
-		return cmp.Or(*onlySeed, run), run == 1 || *onlySeed == 0 && run <= fixedSeeds
+		return cmp.Or(*onlySeed, run), run == 1 || (*onlySeed == 0 && run <= fixedSeeds)
 	}
 	campaign(t, os.Args[0], next, func(seed uint64, r Result, dir string) bool {
 		t.Errorf("seed %d: %s\nschedule:\n  %s\nlog: %s\nagain: go test ./deploy/test/simulation -seed %d -for 10m -timeout 0",
