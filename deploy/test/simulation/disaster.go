@@ -119,7 +119,7 @@ func (o *operator) force(m *machine) (agreed bool) {
 	if consensusd.Begun(log) {
 		_, err = allinone.ForceNewCluster(log, store, o.journal.logger(m, new(atomic.Bool)))
 	}
-	if err == nil && o.settings.LogDiskBytes != 0 {
+	if o.settings.LogDiskBytes != 0 { // a refusal has opened the log too
 		shrinkSegments(log)
 	}
 	o.journal.say("%s: is forced into a new cluster: %v", m, err)
