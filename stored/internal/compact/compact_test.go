@@ -68,11 +68,11 @@ func open(t *testing.T, disk *rowstoretest.Disk) *store {
 	return s
 }
 
-// settle returns when the Compactor has nothing to do but wait. The Compactor sleeps between its
-// steps, so synctest.Wait would return too early.
+// settle returns when the Compactor has nothing to do but wait. The sleep outlasts the pauses between the
+// Compactor's steps. synctest.Wait then orders the Compactor's writes before the caller's reads.
 func settle() {
 	time.Sleep(time.Minute + time.Second/2)
-	synctest.Wait() // a sleep does not order the Compactor's writes before the test's reads
+	synctest.Wait()
 }
 
 // start runs the Compactor until it waits. stop ends it and returns its error.
