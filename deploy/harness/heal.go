@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/deploy/ports"
 )
@@ -81,6 +82,9 @@ func (c *Cluster) waitFoundersVote(ctx context.Context) error {
 		voters := make(map[uint64]bool)
 		for _, endpoint := range c.Endpoints() {
 			status, err := cl.Status(try, endpoint)
+			if errors.Is(err, rpctypes.ErrUserEmpty) { // restored data has auth, which hides the status
+				return true, nil
+			}
 			if err == nil && len(status.Errors) == 0 && !status.IsLearner {
 				voters[status.Header.MemberId] = true
 			}
