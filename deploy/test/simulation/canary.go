@@ -21,6 +21,8 @@ type served struct {
 	// mark is the canary's new value. marked is true once the cluster has acknowledged it.
 	mark   string
 	marked atomic.Bool
+	// beyondLineage is true after a rollback across more leaders than a lineage holds.
+	beyondLineage atomic.Bool
 }
 
 func newServed() *served {
@@ -42,7 +44,7 @@ func (w *world) markCanary(ctx context.Context) error {
 }
 
 // checkRead fails if a linearizable read lacks the canary or its acknowledged value, or returns a lower revision than
-// an earlier read.
+// an earlier read. After a rollback beyond the lineage, a lost value is a stated limit, which ends the run without a finding.
 func (w *world) checkRead(ctx context.Context, m *machine, client *clientv3.Client) {
 	s := w.served.Load()
 	before, marked := s.revision.Load(), s.marked.Load()
@@ -52,6 +54,9 @@ func (w *world) checkRead(ctx context.Context, m *machine, client *clientv3.Clie
 	case len(resp.Kvs) == 0:
 		w.fail("%s serves revision %d without the cluster's data", m, resp.Header.Revision)
 	case w.served.Load() != s:
+	case marked && string(resp.Kvs[0].Value) != s.mark && s.beyondLineage.Load():
+		w.journal.count("a member overwrites newer writes after a rollback beyond the lineage")
+		w.findings <- ""
 	case marked && string(resp.Kvs[0].Value) != s.mark:
 		w.fail("%s serves revision %d without a write that was acknowledged after the loss%s", m, resp.Header.Revision, w.describe())
 	case resp.Header.Revision < before:

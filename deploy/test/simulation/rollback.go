@@ -19,14 +19,17 @@ const (
 )
 
 // rollBackAll restores the volumes from snapshots of different moments. Some members keep their present volume, and
-// some return late. No write that is acknowledged after the rollback may be lost.
+// some return late. No write that is acknowledged after the rollback may be lost, if the lineages reach the oldest snapshot.
 func (o *operator) rollBackAll() {
 	if !o.settings.SelfHeal {
 		return
 	}
 	o.waitIntact()
 	byAge := o.shuffled()
+	oldestTerm := o.latestTerm()
 	snapshots, changed := o.takeSnapshots(byAge)
+	limit := uint64(o.settings.Bounds.Leaderships)
+	beyondLineage := limit > 0 && o.latestTerm() >= oldestTerm+limit
 	removed := o.spare[changed]
 	if removed != nil { // the removed member returns with its snapshot
 		o.members.Store(new(append(slices.Clip(o.currentMembers()), changed)))
@@ -36,6 +39,7 @@ func (o *operator) rollBackAll() {
 	o.journal.say("all snapshots are restored, and the members start in the order %v", members)
 	spared := o.chooseSpared(members, snapshots)
 	starts := o.stopAll(members, spared...)
+	o.served.Load().beyondLineage.Store(beyondLineage)
 	if removed != nil {
 		removed()
 	}
@@ -52,6 +56,14 @@ func (o *operator) rollBackAll() {
 		o.readmit(changed)
 	}
 	o.waitIntact()
+}
+
+// latestTerm returns the highest term that a member has led with its present log.
+func (w *world) latestTerm() (term uint64) {
+	for _, m := range w.currentMembers() {
+		term = max(term, m.led.Load())
+	}
+	return term
 }
 
 // takeSnapshots copies the volumes of the first members in their order, and often of a bare quorum. It may add or
