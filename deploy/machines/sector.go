@@ -27,6 +27,9 @@ func (d *Disk) BreakSector(path string, offset int64) error {
 	return err
 }
 
+// MendSector makes the bad sector readable again, if there is one.
+func (d *Disk) MendSector() { d.bad.Store(nil) }
+
 // touchesBadSector reports whether a range of the file overlaps the bad sector.
 func (f *file) touchesBadSector(ctx context.Context, offset, length int64) bool {
 	var attr fuse.AttrOut

@@ -66,8 +66,12 @@ func damageAny(_ context.Context, s *scene, r *rand.Rand, say func(string, ...an
 }
 
 // damage damages all files of the member with index n that match a pattern, and waits for the repair. Only the
-// processes that use these files are stopped for it.
+// processes that use these files are stopped for it. It first mends an earlier bad sector, because it reads the files.
+// Such a sector remains in a file that the member does not need.
 func (s *scene) damage(n int, pattern string, d damage) error {
+	if s.disks != nil {
+		s.disks[n].MendSector()
+	}
 	member := s.Members()[n].Name
 	dir, old := s.MemberDir(member), filepath.Join(s.Dir(), "old")
 	return s.repairs(member, func(ctx context.Context) error {

@@ -79,6 +79,15 @@ func TestUnreadableFilesHeal(t *testing.T) {
 	onOwnMachines(t, unreadable.toEachTarget)
 }
 
+func TestFileWithABadSectorIsDamagedAgain(t *testing.T) {
+	tier.Long.Require(t)
+	const unneeded = "store/badger/SYNCED" // no repair rewrites it
+	onOwnMachines(t, func(t *testing.T, s *scene) {
+		must(t, s.damage(0, unneeded, unreadable))
+		must(t, s.damage(0, unneeded, truncated))
+	})
+}
+
 // onOwnMachines is inBothModes with a simulated network and simulated disks.
 func onOwnMachines(t *testing.T, script func(*testing.T, *scene)) {
 	programs, err := harness.NewBinaries(t.TempDir()).Environment(t.Context(), []harness.Kind{harness.Compact})
