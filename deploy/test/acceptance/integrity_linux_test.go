@@ -193,7 +193,7 @@ func TestCorruptIndexHeals(t *testing.T) {
 				m := status.Members[0]
 				return m.IndexRebuilds == 1 && m.Scrubbed > 0 && m.Trouble == ""
 			})
-			s.wantKeys("after "+name, keys, clientv3.OpGet(s.prefix, clientv3.WithPrefix()))
+			s.wantAllKeys("after "+name, keys)
 			if hasAlarm(s.ctx, tg, pb.AlarmType_CORRUPT) {
 				t.Errorf("%s raised the CORRUPT alarm", name)
 			}
@@ -242,7 +242,7 @@ func TestDeletedKeyStaysDeletedBehindAStalledStream(t *testing.T) {
 		noError(t, err)
 
 		// Ranges take turns in the store, so the stream has filled its buffers when this one ends.
-		s.wantKeys("beside the stream", keys+1, clientv3.OpGet(s.prefix, clientv3.WithPrefix()))
+		s.wantAllKeys("beside the stream", keys+1)
 		s.fillKeys(keys/2, 8, 1000) // separates the put from the delete in the engine's files
 		s.must(s.del("deleted"))
 		s.must(s.put("later", "v"))

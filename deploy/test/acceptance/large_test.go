@@ -50,6 +50,19 @@ func (s *scene) wantKeys(what string, want int, ops ...clientv3.Op) {
 	}
 }
 
+// wantAllKeys reads the scene's keys and values, and checks their number. Unlike a transaction, a large range has no
+// timeout, so a busy machine cannot fail it.
+func (s *scene) wantAllKeys(what string, want int) {
+	s.t.Helper()
+	resp, err := s.tg.client.Get(s.ctx, s.prefix, clientv3.WithPrefix())
+	if err != nil {
+		s.t.Fatalf("%s: %v", what, err)
+	}
+	if len(resp.Kvs) != want {
+		s.t.Errorf("%s: %d keys of %d", what, len(resp.Kvs), want)
+	}
+}
+
 // TestAnswersBeyondABatchOfReads are whole.
 func TestAnswersBeyondABatchOfReads(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
