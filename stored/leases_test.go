@@ -28,11 +28,13 @@ const (
 	leaseTTL     = 3600
 	// leaseBytesMax is what a store may have in memory for a lease and its keys, with -full.
 	leaseBytesMax = 200
+	// busyLeaseBytesMax applies after many writes. Full caches and a running flush then add about 150 MB.
+	// Keys that stayed in memory would take more than 1,000 bytes for each lease.
+	busyLeaseBytesMax = 400
 )
 
-// TestManyLeases starts a store that has many leases with ten keys each, and logs what they take
-// in memory, how long a lessor needs to learn of them, and what it costs to end some.
-// -full has 1,000,000 leases with 10,000,000 keys.
+// TestManyLeases starts a store with many leases of ten keys each. It logs their memory, and the time to list, end and
+// checkpoint them. With -full, the store has 1,000,000 leases, and the test limits their memory.
 func TestManyLeases(t *testing.T) {
 	leases := 5000
 	if *full {
@@ -48,14 +50,14 @@ func TestManyLeases(t *testing.T) {
 		t.Fatalf("told of %d leases", got)
 	}
 	t.Logf("%d leases are learnt in %s", leases, began.since(1))
-	l.logHeap("after that", idle)
+	l.logHeap("after that", idle, leaseBytesMax)
 
 	s := storetest.OpenSession(t, l.ctx, l.log, l.client, &logpb.SessionOpen{Nonce: []byte("n")})
 	l.revoke(s, 1, 10)
 	claim := s.Do(storetest.Command(logpb.Command_LESSOR_CLAIM, &logpb.LessorClaim{Member: 1})).Index
 	l.expire(s, claim, 11, leases/10)
 	l.checkpoint(s, claim)
-	l.logHeap("after a checkpoint of all", idle)
+	l.logHeap("after a checkpoint of all", idle, busyLeaseBytesMax)
 	status, err := l.client.GetStatus(l.ctx, &storepb.GetStatusRequest{})
 	if want := int64(leases-leases/10) * keysPerLease; err != nil || status.Keys != want {
 		t.Errorf("%d keys are left, want %d; %v", status.GetKeys(), want, err)
@@ -157,12 +159,13 @@ func heapBytes() int64 {
 	return int64(m.HeapAlloc)
 }
 
-func (l *leased) logHeap(when string, idle int64) {
+// logHeap logs the heap above idle for each lease. With -full, it fails if that exceeds bytesMax.
+func (l *leased) logHeap(when string, idle, bytesMax int64) {
 	l.t.Helper()
 	each := (heapBytes() - idle) / int64(l.n)
 	l.t.Logf("%s: %d B in memory for each lease and its %d keys", when, each, keysPerLease)
-	if *full && each > leaseBytesMax {
-		l.t.Errorf("that is more than %d", leaseBytesMax)
+	if *full && each > bytesMax {
+		l.t.Errorf("that is more than %d", bytesMax)
 	}
 }
 
