@@ -78,9 +78,9 @@ func TestEveryScenarioRuns(t *testing.T) {
 	}
 	for _, l := range lines {
 		// An idle member may use less than one clock tick, a tmpfs counts no written bytes, and a few clients may fit
-		// into free memory.
+		// into free memory. A CPU profile of one second may have no sample in the short serial stages of a list.
 		mayBeZero := l.workload == "idle" || strings.HasPrefix(l.measure, "disk") || strings.HasPrefix(l.measure, "memory per") ||
-			strings.HasPrefix(l.measure, "members' CPU")
+			strings.HasPrefix(l.measure, "members' CPU") || l.workload == serialFigures[0].workload
 		if value := l.values[presentColumn]; !(value > 0 || mayBeZero && value == 0) {
 			t.Errorf("%s, %s: %v", l.workload, l.measure, value)
 		}
