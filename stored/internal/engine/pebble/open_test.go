@@ -1,6 +1,7 @@
 package pebble
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -88,6 +89,9 @@ func TestSoleCopyIsNotChanged(t *testing.T) {
 			}
 			return data
 		}, engine.ErrCorrupt},
+		"corrupt comparer": {replaceOption("comparer=l", "comparer=m"), engine.ErrCorrupt},
+		"corrupt merger":   {replaceOption("merger=p", "merger=q"), engine.ErrCorrupt},
+		"corrupt wal_dir":  {replaceOption("wal_dir=\n", "wal_dir=*"), engine.ErrCorrupt},
 	} {
 		harmed := filetest.Copied(t, dir, c.harm)
 		before := contents(harmed)
@@ -101,5 +105,15 @@ func TestSoleCopyIsNotChanged(t *testing.T) {
 		if !maps.Equal(contents(harmed), before) {
 			t.Errorf("%s: the files have changed", name)
 		}
+	}
+}
+
+// replaceOption returns a change of Pebble's OPTIONS file, which has no checksum.
+func replaceOption(intact, corrupt string) func(name string, data []byte) []byte {
+	return func(name string, data []byte) []byte {
+		if !strings.HasPrefix(name, "OPTIONS") {
+			return data
+		}
+		return bytes.Replace(data, []byte(intact), []byte(corrupt), 1)
 	}
 }

@@ -174,10 +174,11 @@ func known(err error) error {
 	return err
 }
 
-// knownAtOpen is known for an error of pebble.Open, which does not report a missing or truncated
-// file as corruption.
+// knownAtOpen is known for an error of pebble.Open. Pebble does not report a missing or truncated file as corruption.
+// Nor does it report a changed comparer, merger or log directory in its OPTIONS file. Quartet never changes those.
 func knownAtOpen(err error) error {
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || strings.Contains(err.Error(), "size mismatch") {
+	changedOption := strings.Contains(err.Error(), " name from file ") || errors.As(err, new(pebble.ErrMissingWALRecoveryDir))
+	if changedOption || errors.Is(err, fs.ErrNotExist) || errors.Is(err, pebble.ErrDBNotPristine) || strings.Contains(err.Error(), "size mismatch") {
 		return fmt.Errorf("%w: %w", err, engine.ErrCorrupt)
 	}
 	return known(err)
