@@ -27,9 +27,10 @@ var commonFlags = map[string]string{
 	"quartet migrate":          "from-endpoints data-dir name initial-cluster initial-advertise-peer-urls",
 }
 
-// printHelp prints the help of cmd with its common flags first. In a pipe or a file, each flag stays on one line.
+// printHelp prints the help of cmd with its flags in groups. In a pipe or a file, each flag stays on one line.
 func printHelp(cmd *cobra.Command, _ []string) {
 	text := strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short)) + "\n\n" + cmd.UsageString()
+	grouped := cmd.Annotations["flags"]
 	names := strings.Fields(commonFlags[cmd.CommandPath()])
 	if len(names) > 0 {
 		var common, other pflag.FlagSet
@@ -40,7 +41,9 @@ func printHelp(cmd *cobra.Command, _ []string) {
 				other.AddFlag(f)
 			}
 		})
-		grouped := "\n  Common flags:\n" + common.FlagUsages() + "\n  Other flags:\n" + other.FlagUsages()
+		grouped = "\n  Common flags:\n" + common.FlagUsages() + "\n  Other flags:\n" + other.FlagUsages()
+	}
+	if grouped != "" {
 		text = strings.Replace(text, cmd.LocalFlags().FlagUsages(), grouped, 1)
 	}
 	width := terminalWidth(cmd.OutOrStdout())

@@ -10,6 +10,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -38,12 +40,30 @@ func Main() {
 	}
 	root := command()
 	args := arguments(root, os.Args)
+	if asksForVersion(root, args) {
+		fmt.Print(root.Version)
+		os.Exit(0)
+	}
 	root.SetArgs(args)
 	cmd, err := root.ExecuteC()
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
 		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, err).Error()))
 	}
 	os.Exit(exitCode(cmd, err))
+}
+
+// asksForVersion reports whether args give --version to the root command. cobra would print the program's name before
+// etcd's line. Only a template can change that, and any template keeps the linker from dropping unused methods.
+func asksForVersion(root *cobra.Command, args []string) bool {
+	cmd, _, err := root.Find(args)
+	if err != nil || cmd != root {
+		return false
+	}
+	var flags pflag.FlagSet
+	flags.SetOutput(io.Discard)
+	asked := flags.BoolP("version", "v", false, "")
+	err = flags.Parse(args)
+	return err == nil && *asked
 }
 
 // become replaces the process with the program that argv names. It returns only if that fails.
@@ -108,7 +128,6 @@ To replace an etcd member, run "quartet member" with etcd's flags.`,
 
 		PersistentPreRunE: promptForPassword,
 	}
-	root.SetVersionTemplate("{{.Version}}")
 	addCommands(root)
 	addExamples(root)
 	addCompletions(root)

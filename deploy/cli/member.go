@@ -18,7 +18,7 @@ import (
 // ownFlagSuffix marks the help of the flags that etcd does not have.
 const ownFlagSuffix = " (Quartet's own flag)"
 
-// memberCommand is one member in etcd's place.
+// memberCommand returns "quartet member", which runs one member in place of etcd.
 func memberCommand() *cobra.Command {
 	var flags *etcdflags.Flags
 	var daemonFlags func() map[string][]string
@@ -77,10 +77,9 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	cmd.Flags().AddFlagSet(fs)
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return &etcdflags.UsageError{Err: err} })
 
-	// The subcommands inherit the template, but not the annotation.
+	// printHelp shows the annotation in place of the plain list of flags.
 	cmd.InitDefaultHelpFlag()
 	cmd.Annotations = map[string]string{"flags": flags.Usages()}
-	cmd.SetUsageTemplate(strings.Replace(cmd.UsageTemplate(), ".LocalFlags.FlagUsages", `or (index .Annotations "flags") .LocalFlags.FlagUsages`, 1))
 	return cmd
 }
 

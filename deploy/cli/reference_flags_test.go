@@ -31,7 +31,7 @@ func TestEveryMemberFlagHasATopic(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, rest, found := strings.Cut(member.UsageString(), "Other flags:"); found {
+	if _, rest, found := strings.Cut(member.Annotations["flags"], "Other flags:"); found {
 		t.Errorf("add these flags to a topic in etcdflags/help.go:%s", rest)
 	}
 }
