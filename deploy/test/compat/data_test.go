@@ -97,6 +97,9 @@ func checkFixtures(t *testing.T, ofCompact bool) {
 		if strings.HasPrefix(filepath.Base(archive), compact) != ofCompact {
 			continue
 		}
+		if testing.Short() && !strings.HasPrefix(archive, "testdata/"+newestRelease.name+"/") {
+			continue
+		}
 		f := fixture(strings.TrimSuffix(archive, archiveExtension))
 		t.Run(strings.TrimPrefix(string(f), "testdata/"), func(t *testing.T) {
 			t.Parallel()

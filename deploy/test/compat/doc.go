@@ -1,4 +1,4 @@
-// Package compat tests that this build is compatible with releases 0.1.0 to 0.5.0.
+// Package compat tests that this build is compatible with releases 0.1.0 to 0.6.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
 //	TestDataOfOtherModes        does so for the split mode and for "quartet up"
@@ -15,6 +15,7 @@
 // The first five tests of the list need only the files in testdata. The next three build the oldest and the newest release. These
 // three, TestDataOfOtherModes and TestCommandLine run only with QUARTET_TESTS=compat. QUARTET_TESTS=long runs
 // the last test, and variants with the other releases and with more data, engines and modes.
+// With -short, the tests open only the data of the newest release.
 // The script .ci/compat checks exported Go names and protos.
 //
 // # Recording
@@ -22,7 +23,7 @@
 // Each directory in testdata was recorded from the program of one commit, which the recorder
 // builds from the Git history. The recorder needs GNU tar.
 //
-//	go test ./deploy/test/compat -run TestRecord -record=0.5.0 -commit=a05d44b7
+//	go test ./deploy/test/compat -run TestRecord -record=0.6.0 -commit=8c3e2e56
 //
 // The tests read every directory in testdata. After a release or a change of the data format,
 // record a new directory and keep the old ones. Do not edit recorded files to make a test pass.

@@ -56,6 +56,9 @@ func (p *process) startUntil(t *testing.T, program, text string) {
 }
 
 func TestKillDuringConversion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("-short opens only the data of the newest release")
+	}
 	t.Parallel()
 	killConversions(t, 1)
 }

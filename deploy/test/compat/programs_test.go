@@ -29,7 +29,8 @@ var (
 	release3 = &release{name: "0.3.0", commit: "8527d71", format: 3, transferDone: "state transfer finished"}
 	release4 = &release{name: "0.4.0", commit: "d2808193", format: 3, transferDone: "state transfer finished"}
 	release5 = &release{name: "0.5.0", commit: "a05d44b7", format: 3, transferDone: "state transfer finished"}
-	releases = []*release{release1, release2, release3, release4, release5} // oldest first
+	release6 = &release{name: "0.6.0", commit: "8c3e2e56", format: 3, transferDone: "state transfer finished"}
+	releases = []*release{release1, release2, release3, release4, release5, release6} // oldest first
 
 	oldestRelease, newestRelease = releases[0], releases[len(releases)-1]
 )
@@ -85,10 +86,10 @@ func buildCommit(t *testing.T, commit string) (program, source string) {
 	run(t, repository, "git", "archive", "--output", filepath.Join(source, "source.tar"), commit)
 	run(t, source, "tar", "-xf", "source.tar")
 	program = filepath.Join(programsDir, "quartet-"+commit)
-	// With -trimpath, the build cache does not depend on the name of the temporary directory. Unlike
+	// With the settings of goenv.sh, all commits share the compiled dependencies. Unlike
 	// "go build", "go run" also caches the linked program, which the -exec command copies.
-	run(t, source, "env", "GOWORK="+filepath.Join(source, "go.work"),
-		"go", "run", "-trimpath", "-buildvcs=false", "-exec", `sh -c 'cp "$0" "$1"'`, "./deploy/cmd/quartet", program)
+	run(t, repository, "sh", "-c", `. deploy/goenv.sh && GOWORK="$0/go.work" exec go -C "$0" "$@"`, source,
+		"run", "-exec", `sh -c 'cp "$0" "$1"'`, "./deploy/cmd/quartet", program)
 	return program, source
 }
 
