@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
 func checkEnv() error {
@@ -21,6 +23,7 @@ func TestCheckEnvNamesEachBadVariable(t *testing.T) {
 	if err != nil {
 		t.Fatalf("without variables: %v", err)
 	}
+	testcache.Disable()
 	file, err := os.ReadFile("../../docker-compose.yml")
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/services/invariant"
 )
 
@@ -104,7 +105,10 @@ func (b *Binaries) Client34(ctx context.Context) (string, error) {
 	return b.once(ctx, "client34", func() (string, error) { return b.buildApart(ctx, "client34") })
 }
 
+// once returns the result of the first find for a name. Go cannot see that a test depends on the program, so the
+// result of a calling test is not cached.
 func (b *Binaries) once(ctx context.Context, name string, find func() (string, error)) (string, error) {
+	testcache.Disable()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if done, ok := b.mu.built[name]; ok {
@@ -133,8 +137,7 @@ func (b *Binaries) find(ctx context.Context, k Kind) (string, error) {
 	}
 }
 
-// buildQuartet builds with the race detector and the invariants when the caller
-// was built with them, so that a test run checks the servers too.
+// buildQuartet builds the program. If the caller has the race detector or the invariant checks, so has the program.
 //
 // "go run" keeps the linked program in Go's build cache, which "go build" does not, so all
 // test packages share one link. The -exec command copies the program instead of running it.
@@ -144,9 +147,9 @@ func (b *Binaries) buildQuartet(ctx context.Context) (string, error) {
 	if raceEnabled {
 		args = append(args, "-race")
 	}
-	tags := b.Tags
+	tags := slices.Concat(inheritedTags(), b.Tags)
 	if invariant.On {
-		tags = append(slices.Clone(tags), "invariants")
+		tags = append(tags, "invariants")
 	}
 	if len(tags) > 0 {
 		args = append(args, "-tags", strings.Join(tags, ","))
@@ -161,6 +164,16 @@ func (b *Binaries) buildQuartet(ctx context.Context) (string, error) {
 		return "", err
 	}
 	return out, run(ctx, "", nil, "go", append(args, quartetPackage, out)...)
+}
+
+// inheritedTags returns the build tags in GOFLAGS, which a -tags on the command line would replace.
+func inheritedTags() (tags []string) {
+	for flag := range strings.FieldsSeq(os.Getenv("GOFLAGS")) {
+		if list, ok := strings.CutPrefix(flag, "-tags="); ok {
+			tags = strings.Split(list, ",")
+		}
+	}
+	return tags
 }
 
 // buildApart builds a module below deploy that is outside the workspace: etcd, or its

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -27,6 +28,7 @@ var (
 const waitTimeout = 2 * time.Minute
 
 func TestChangelogBeginsWithThisRelease(t *testing.T) {
+	testcache.Disable()
 	_, sections, _ := strings.Cut(string(read(t, "../../CHANGELOG.md")), "\n## ")
 	want := version.Release
 	if strings.HasSuffix(want, "-dev") {

@@ -3,26 +3,11 @@ package lint_test
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/services/lint"
 )
-
-func TestHouseRules(t *testing.T) {
-	root, err := filepath.Abs("../..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	violations, err := lint.Check(root)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, v := range violations {
-		t.Error(v)
-	}
-}
 
 func TestEachRuleCatchesItsViolation(t *testing.T) {
 	for name, c := range map[string]struct{ path, source, want string }{
@@ -53,43 +38,5 @@ func TestEachRuleCatchesItsViolation(t *testing.T) {
 				t.Errorf("want a violation with %q, got %q", c.want, violations)
 			}
 		})
-	}
-}
-
-// TestTestingPageNamesWhatExists checks the tests that the page on testing and the tables of etcd's bugs name.
-func TestTestingPageNamesWhatExists(t *testing.T) {
-	var record []byte
-	for _, page := range []string{"contributing/testing.md", "reference/etcd-bugs.md"} {
-		text, err := os.ReadFile("../../deploy/docs/" + page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		record = append(record, text...)
-	}
-	var tests strings.Builder
-	err := filepath.WalkDir("../..", func(path string, _ os.DirEntry, err error) error {
-		if err != nil || !strings.HasSuffix(path, "_test.go") {
-			return err
-		}
-		source, err := os.ReadFile(path)
-		tests.Write(source)
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	named := regexp.MustCompile("`(Test[A-Za-z0-9]+)`").FindAllSubmatch(record, -1)
-	if len(named) == 0 {
-		t.Fatal("it names no tests")
-	}
-	for _, name := range named {
-		if !strings.Contains(tests.String(), "func "+string(name[1])+"(") {
-			t.Errorf("there is no %s", name[1])
-		}
-	}
-	for _, name := range regexp.MustCompile("`([a-z_]+\\.txt)`").FindAllSubmatch(record, -1) {
-		if found, err := filepath.Glob("../../*/internal/*/testdata/scenarios/" + string(name[1])); err != nil || len(found) == 0 {
-			t.Errorf("there is no %s: %v", name[1], err)
-		}
 	}
 }

@@ -1,8 +1,7 @@
-// Package docs tests the repository's Markdown files.
+// Package docs tests the repository's Markdown files, and its layout with the rules of services/lint.
 //
 // The references of every file are checked by a plain "go test": links and their anchors, paths of
-// sources, and names of tests. Go's test cache does not track files outside this module, so add
-// -count=1 after you change only such a file.
+// sources, and names of tests.
 //
 // With QUARTET_TESTS=docs, TestDocs also runs the commands of the manual. A script in
 // testdata/walks is called a walk. It quotes a code block as {{page: words}}, where page is the

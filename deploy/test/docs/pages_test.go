@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
 const repository = "../../.."
@@ -17,6 +19,7 @@ var fence = regexp.MustCompile("(?ms)^( *)```([a-z]*)\n(.*?)\n *```$")
 // findFiles returns the files below root whose names end in suffix. It skips hidden directories.
 func findFiles(t *testing.T, root, suffix string) (paths []string) {
 	t.Helper()
+	testcache.Disable()
 	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -36,6 +39,7 @@ func findFiles(t *testing.T, root, suffix string) (paths []string) {
 
 func readText(t *testing.T, path string) string {
 	t.Helper()
+	testcache.Disable()
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

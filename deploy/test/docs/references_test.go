@@ -99,6 +99,16 @@ func TestNamedTestsExist(t *testing.T) {
 	}
 }
 
+func TestNamedScenariosExist(t *testing.T) {
+	pages := readText(t, "../../docs/contributing/testing.md") + readText(t, "../../docs/reference/etcd-bugs.md")
+	for _, m := range regexp.MustCompile("`([a-z_]+\\.txt)`").FindAllStringSubmatch(pages, -1) {
+		found, err := filepath.Glob(repository + "/*/internal/*/testdata/scenarios/" + m[1])
+		if err != nil || len(found) == 0 {
+			t.Errorf("the scenario %s does not exist: %v", m[1], err)
+		}
+	}
+}
+
 func TestEveryAlertIsDocumented(t *testing.T) {
 	page := readText(t, repository+"/deploy/docs/monitoring.md")
 	alerts := alert.FindAllStringSubmatch(readText(t, repository+"/deploy/monitoring/prometheus/alerts.yml"), -1)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
@@ -52,6 +53,7 @@ type server struct {
 
 func start(t *testing.T, dir string, argv ...string) *server {
 	t.Helper()
+	testcache.Disable()
 	// An empty name makes Linux choose an abstract address.
 	notify, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram"})
 	must(t, err)

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
 // repository makes a commit with TestA, a copy of .ci/complete and one part. It defines the function record NAME LINES.
@@ -18,6 +20,7 @@ const repository = `
 `
 
 func TestCompleteFindsWhatDidNotRun(t *testing.T) {
+	testcache.Disable()
 	script, err := filepath.Abs("../../../.ci/complete")
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
 // Group is a set of tests that a plain "go test" skips.
@@ -55,10 +57,11 @@ func (g Group) Selected() bool {
 	return slices.Contains(strings.Split(os.Getenv(variable), ","), string(g))
 }
 
-// Require skips the test unless the group is selected.
+// Require skips the test unless the group is selected. Most groups use other programs, so the result is not cached.
 func (g Group) Require(t testing.TB) {
 	t.Helper()
 	if !g.Selected() {
 		t.Skipf("set %s=%s to run this test", variable, g)
 	}
+	testcache.Disable()
 }
