@@ -1,4 +1,5 @@
 go = . deploy/goenv.sh && go
+quick = ./deploy/test/acceptance ./stored/... ./consensusd/... ./gatewayd/... ./leased/... ./services/...
 
 .PHONY: help run compose build test test-all lint release
 
@@ -13,6 +14,15 @@ compose: build ## Build the image, and start the cluster of docker-compose.yml
 
 build: ## Build bin/quartet and bin/etcdctl
 	$(go) build -ldflags=-s -o bin/ ./deploy/cmd/quartet go.etcd.io/etcd/etcdctl/v3
+
+test: ## Run the quick tests: every daemon, and real clusters in both modes
+	$(go) test -short -vet=off -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(ARGS) $(quick)
+
+test-all: ## Run all tests that need only Go and curl
+	$(go) test -vet=off -timeout 30m $(ARGS) work
+
+lint: ## Check the format, and run vet and the linters
+	.ci/lint
 
 release: ## Build the archives and packages; PLATFORMS=linux/amd64 selects platforms
 	deploy/release/build.sh release $(PLATFORMS)

@@ -62,6 +62,9 @@ func (c *cluster) waitBlocked(client storepb.StoreClient, reason string) {
 }
 
 func TestStaleManifestDestroysNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("fills several segments")
+	}
 	for name, k := range map[string]struct {
 		stale     []string
 		truncated bool

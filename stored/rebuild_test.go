@@ -55,6 +55,9 @@ type trial struct {
 
 // TestMisbehavingIndex runs one seed for each case, and twenty with -full.
 func TestMisbehavingIndex(t *testing.T) {
+	if testing.Short() {
+		t.Skip("rebuilds the index many times")
+	}
 	seeds := uint64(1)
 	if *full {
 		seeds = 20

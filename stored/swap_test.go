@@ -126,6 +126,9 @@ func TestHealthWaitsForTheSwap(t *testing.T) {
 
 // The guard fails every change of a file from the nth on, which leaves what a kill would leave.
 func TestSwapStoppedAtEveryChange(t *testing.T) {
+	if testing.Short() {
+		t.Skip("swaps the engine many times")
+	}
 	f := newSwapFixture(t)
 	errKilled, log := errors.New("killed"), slog.New(slog.DiscardHandler)
 	for n, finished := 0, false; !finished; n++ {

@@ -78,6 +78,9 @@ func (o *oldStore) requireServes() {
 
 // TestInterruptedConversion starts a store on each state that a kill can leave.
 func TestInterruptedConversion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("converts a store many times")
+	}
 	for _, kind := range diskEngines {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()

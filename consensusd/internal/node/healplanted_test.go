@@ -26,6 +26,9 @@ type healBug struct {
 type heardAt = map[uint64]time.Duration
 
 func TestSelfHealSimulationFindsSeededBugs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many seeds")
+	}
 	if invariant.On {
 		t.Skip("assertions find no other bugs, and cost ten times as much")
 	}

@@ -19,6 +19,9 @@ import (
 // TestSimulationSeesWhatIsWrong does to members what nobody may, and expects each check
 // of the simulation to find what comes of it within some seeds.
 func TestSimulationSeesWhatIsWrong(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs hundreds of seeds")
+	}
 	if invariant.On {
 		t.Skip("no other faults are found with assertions, and at ten times the cost")
 	}

@@ -35,7 +35,11 @@ func seedsDefault() uint64 {
 //
 // Thousands of seeds take minutes: go test -run 'TestSimulation$' -seeds 5000
 func TestSimulation(t *testing.T) {
-	for seed := *seedFlag; seed < *seedFlag+*seedsFlag; seed++ {
+	seeds := *seedsFlag
+	if testing.Short() {
+		seeds = (seeds + 9) / 10
+	}
+	for seed := *seedFlag; seed < *seedFlag+seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			defer func() {
 				if t.Failed() {

@@ -9,6 +9,9 @@ import (
 )
 
 func TestLeasesThatExpireTogetherGetSeparateRevisions(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for many leases")
+	}
 	const leases, ttl = 600, 5
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

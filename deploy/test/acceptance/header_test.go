@@ -109,6 +109,9 @@ func (s *scene) revisionCalls(client *clientv3.Client, lease clientv3.LeaseID) m
 const headerLeaseTTL = 600
 
 func TestHeadersHaveTheCurrentRevisionUnderConcurrentWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("is a load test")
+	}
 	const rounds = 3
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

@@ -30,6 +30,9 @@ const (
 // that every target gives the same answers: their digest, with revisions
 // relative to the start, is compared between all of them.
 func TestKubernetesShapedLoad(t *testing.T) {
+	if testing.Short() {
+		t.Skip("is a load test")
+	}
 	n := objectsShort
 	if tier.Large.Selected() {
 		n = objectsFull

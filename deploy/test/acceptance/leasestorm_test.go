@@ -177,6 +177,9 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 // TestLeasesEndUnderAFloodOfWrites: writers keep the cluster as busy as they can until one
 // lease is revoked and another has expired.
 func TestLeasesEndUnderAFloodOfWrites(t *testing.T) {
+	if testing.Short() {
+		t.Skip("is a load test")
+	}
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		const writers, lateMax = 2000, 5 * time.Second
 		ctx, stop := context.WithCancel(testContext(t))

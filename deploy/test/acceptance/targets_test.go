@@ -23,7 +23,7 @@ import (
 )
 
 var targetsFlag = flag.String("targets", os.Getenv("ACCEPTANCE_TARGETS"),
-	"comma-separated kinds of cluster to run on (up, compact, split, etcd37, etcd34); default: compact")
+	"comma-separated kinds of cluster to run on (up, compact, split, etcd37, etcd34); default: compact, and with -short also split")
 
 var engineFlag = flag.String("engine", os.Getenv("ACCEPTANCE_ENGINE"), "comma-separated storage engines of Quartet's members; default: badger")
 
@@ -93,6 +93,9 @@ func (s *suite) run(m *testing.M) int {
 	if !s.explicit {
 		s.kinds = []harness.Kind{harness.Compact}
 	}
+	if !s.explicit && testing.Short() {
+		s.kinds = append(s.kinds, harness.Split)
+	}
 	if !s.explicit && tier.Etcd.Selected() {
 		s.kinds = append(s.kinds, harness.Etcd37, harness.Etcd34)
 	}
@@ -161,10 +164,17 @@ func onEach(t *testing.T, test func(*testing.T, *target)) {
 	}
 }
 
+// shortWithOwnCluster names the tests that start a cluster of their own even with -short.
+var shortWithOwnCluster = []string{"TestPermissionBypasses", "TestRestartWithAuthOn"}
+
 // requireTargets returns the selected targets among kinds, and skips the test if there is none.
-// Without kinds, it accepts every target that the suite can start.
+// Without kinds, it accepts every target that the suite can start. Its callers start their own servers, so
+// -short skips most of them.
 func requireTargets(t *testing.T, kinds ...harness.Kind) []harness.Kind {
 	t.Helper()
+	if testing.Short() && !slices.Contains(shortWithOwnCluster, t.Name()) {
+		t.Skip("starts its own servers")
+	}
 	if len(kinds) == 0 {
 		kinds = harness.Kinds()
 	}

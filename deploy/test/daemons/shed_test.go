@@ -138,7 +138,10 @@ func TestNothingIsShedWhileAnEndpointCannotServe(t *testing.T) {
 					t.Errorf("%d streams have moved", n)
 				}
 				end()
-				eventually(t, "a stream has moved", func() bool { return second.open(t, "Watch") > 0 })
+				eventually(t, "a stream has moved", func() bool {
+					time.Sleep(connectionAge / 20) // in simulated time; gathering the metrics costs real time
+					return second.open(t, "Watch") > 0
+				})
 				f.checkDelivery()
 			})
 		})

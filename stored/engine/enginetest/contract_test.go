@@ -75,6 +75,9 @@ func TestContractIsComplete(t *testing.T) {
 
 // TestSuiteFailsPlantedBugs runs each detection in a child process, in which the subtest must fail.
 func TestSuiteFailsPlantedBugs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs the suite for each bug")
+	}
 	bug, isChild := os.LookupEnv(bugVariable)
 	if isChild {
 		*enginetest.ReleaseWaitMax = 0

@@ -22,10 +22,13 @@ import (
 
 var full = flag.Bool("full", false, "run twenty times as many seeds")
 
-// seeds returns the number of random runs.
+// seeds returns the number of random runs, which is n without -full and -short.
 func seeds(n uint64) uint64 {
 	if *full {
 		return 20 * n
+	}
+	if testing.Short() {
+		return (n + 3) / 4
 	}
 	return n
 }

@@ -18,6 +18,9 @@ func opener(c Config) filetest.OpenFunc {
 }
 
 func TestSmallerBuffers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats the suite with other options")
+	}
 	t.Parallel()
 	large := DefaultConfig()
 	large.MemtableBytes, large.Fixed = 32<<20, true // as in release 0.1.0

@@ -11,6 +11,9 @@ import (
 // TestSpaceComesBack overwrites the same keys again and again, purging what is
 // superseded: the disk stays in proportion to what is live.
 func TestSpaceComesBack(t *testing.T) {
+	if testing.Short() {
+		t.Skip("merges large tables")
+	}
 	t.Parallel()
 	const keys, valueBytes = 500, 32 << 10
 	const rounds = 6
