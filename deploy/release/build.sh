@@ -8,14 +8,14 @@ platforms=("${@:2}")
 cd "$(dirname "$0")/../.."
 source deploy/release/common.sh
 
-export CGO_ENABLED=0 GOFLAGS=-trimpath
+source deploy/goenv.sh
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
 out=$scratch/out         # the files of the release
 content=$scratch/content # the content of an archive, from which nfpm also takes its files
 
 # The build ID stays, because the linker derives from it the UUID that macOS requires of a program.
-build() { go build -buildvcs=false -ldflags=-s -o "$1" ./deploy/cmd/quartet; }
+build() { go build -ldflags=-s -o "$1" ./deploy/cmd/quartet; }
 
 # write_help writes the manual pages and the completions, which are the same for all platforms.
 write_help() {

@@ -74,7 +74,7 @@ func newUser(t *testing.T, checkout string) user {
 	}
 	goEnv := func(name string) string { return strings.TrimSpace(run(t, "go", "env", name)) }
 	return user{exports: string(commands[1]), get: string(commands[2]), env: []string{
-		"URL=file://" + checkout, "GOMODCACHE=" + t.TempDir(), "GOFLAGS=-trimpath -modcacherw", "GOSUMDB=off",
+		"URL=file://" + checkout, "GOMODCACHE=" + t.TempDir(), "GOFLAGS=-trimpath -modcacherw " + goEnv("GOFLAGS"), "GOSUMDB=off",
 		"GOPROXY=file://" + goEnv("GOMODCACHE") + "/cache/download," + goEnv("GOPROXY"),
 	}}
 }

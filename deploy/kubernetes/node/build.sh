@@ -2,7 +2,8 @@
 # Builds the programs of the test node, and prints the directory that caches them.
 set -euo pipefail
 cd "$(dirname "$0")"
-export CGO_ENABLED=0 GOFLAGS=-trimpath GOWORK=off
+source ../../goenv.sh
+export GOWORK=off
 
 inputs=$(cat build.sh {programs,helm,../../test/etcd37}/go.mod programs/*/*.go | sha256sum | cut -c1-12)
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/quartet/kubernetes-$inputs
