@@ -22,7 +22,7 @@ var (
 	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
 	// notWalked matches the blocks that run tests, and those that deploy/test/compose,
 	// deploy/kubernetes, deploy/release and deploy/cmd/simulate test.
-	notWalked = regexp.MustCompile(`docker (compose|build) |kubectl |helm |quartet@latest|deploy/cmd/simulate|go test |\.ci/`)
+	notWalked = regexp.MustCompile(`docker (compose|build) |kubectl |helm |quartet@latest|deploy/cmd/simulate|go test |make (compose|test)|\.ci/`)
 )
 
 // block is a code block with commands.
@@ -99,7 +99,7 @@ func TestDocs(t *testing.T) {
 // adapt makes the only changes to what a reader types. The program is already installed, the
 // machines share one disk, and "set -e" would ignore a command that starts with "!".
 var adapt = strings.NewReplacer(
-	"go run ./deploy/cmd/quartet", "quartet", "go install ./deploy/cmd/quartet", "",
+	"make run", "quartet up", "go run ./deploy/cmd/quartet", "quartet", "go install ./deploy/cmd/quartet", "",
 	"/var/lib/quartet", "disks/$HOST", "\n! ", "\nfails ",
 )
 

@@ -1,6 +1,7 @@
 {
-{{README: cmd/quartet up}}
+{{README: make run}}
 } &
 ready
-etcdctl put /hello world
+ln -s "$(command -v etcdctl)" bin/etcdctl
+{{README: bin/etcdctl}}
 holds /hello world
