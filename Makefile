@@ -18,7 +18,7 @@ build: ## Build bin/quartet and bin/etcdctl
 test: ## Run the quick tests: every daemon, and real clusters in both modes
 	$(go) test -short -vet=off -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(ARGS) $(quick)
 
-test-all: ## Run all tests that need only Go and curl
+test-all: ## Run all tests that need only Go
 	$(go) test -vet=off -timeout 30m $(ARGS) work
 
 lint: ## Check the format, and run vet and the linters

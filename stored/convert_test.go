@@ -104,6 +104,9 @@ const convertDir = "QUARTET_CONVERT_DIR"
 
 // TestConvertKilled kills conversions at any moment: the next one goes on from there.
 func TestConvertKilled(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts and kills processes")
+	}
 	t.Parallel()
 	log := slog.New(slog.DiscardHandler)
 	if dir := os.Getenv(convertDir); dir != "" {

@@ -124,6 +124,9 @@ func sum[T any](stream grpc.ServerStreamingClient[T], err error, measure func(*T
 }
 
 func TestMissingRowsRebuildTheIndex(t *testing.T) {
+	if testing.Short() {
+		t.Skip("rebuilds the index many times")
+	}
 	t.Parallel()
 	for name, read := range map[string]func(*observedStore) (int, error){
 		"range": func(o *observedStore) (int, error) { return o.scan(0) },

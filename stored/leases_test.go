@@ -36,6 +36,9 @@ const (
 // TestManyLeases starts a store with many leases of ten keys each. It logs their memory, and the time to list, end and
 // checkpoint them. With -full, the store has 1,000,000 leases, and the test limits their memory.
 func TestManyLeases(t *testing.T) {
+	if testing.Short() {
+		t.Skip("grants many leases")
+	}
 	leases := 5000
 	if *full {
 		leases = 1_000_000

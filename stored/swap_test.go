@@ -215,6 +215,9 @@ func TestSwapFromFormat1(t *testing.T) {
 }
 
 func TestSwapKeepsTheEvidenceOfCorruption(t *testing.T) {
+	if testing.Short() {
+		t.Skip("swaps the engine of large stores")
+	}
 	for _, fault := range []string{"segment", "manifest"} {
 		t.Run(fault, func(t *testing.T) {
 			t.Parallel()

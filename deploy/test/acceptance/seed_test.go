@@ -42,6 +42,9 @@ func moveDataAside(t *testing.T, dataDir string) {
 }
 
 func TestMemberRestoredFromOtherDataIsRefused(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts its own servers")
+	}
 	t.Parallel()
 	right := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "right"))
 	wrong := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "wrong"))

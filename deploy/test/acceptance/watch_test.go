@@ -331,6 +331,9 @@ func TestWatchProgressOnRequest(t *testing.T) {
 }
 
 func TestWatchFragments(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes many large values")
+	}
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		const writes, size = 6, 1 << 20 // together more than 1.5 MiB + 512 KiB

@@ -108,6 +108,9 @@ func (s *scene) listAndWatch(client *clientv3.Client) error {
 }
 
 func TestWatchBacklogIsSplitAfterThousandRevisionsOfTheWatcher(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes thousands of revisions")
+	}
 	const writes = 2100 // putMany spreads them over seven keys
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

@@ -121,6 +121,9 @@ func TestUnreadResponsesFailNoOtherCall(t *testing.T) {
 }
 
 func TestBacklogOfOneConnectionIsServed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("is a load test")
+	}
 	const calls = 3000
 	for name, call := range kindsOfCalls {
 		t.Run(name, func(t *testing.T) {

@@ -88,6 +88,9 @@ func TestTransactionsAreTheSameWithSweeps(t *testing.T) {
 
 // TestLargeDeletesAreTheSameWithSweeps deletes more keys than a history row and the write buffer hold.
 func TestLargeDeletesAreTheSameWithSweeps(t *testing.T) {
+	if testing.Short() {
+		t.Skip("deletes many keys")
+	}
 	const keys, large = row.HistoryChangesMax + 500, 2 // lease 2 has most keys
 	everything := &etcdserverpb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, PrevKv: true}
 	expire := &logpb.LeaseExpire{Leases: []*logpb.LeaseFence{{Id: 1, GrantIndex: 2}, {Id: 2, GrantIndex: 3}, {Id: 3, GrantIndex: 4}}}

@@ -22,18 +22,18 @@ import (
 
 var full = flag.Bool("full", false, "run twenty times as many seeds")
 
-// seeds returns the number of random runs, which is n without -full and -short.
+// seeds returns the number of random runs.
 func seeds(n uint64) uint64 {
 	if *full {
 		return 20 * n
-	}
-	if testing.Short() {
-		return (n + 3) / 4
 	}
 	return n
 }
 
 func TestStoreAgreesWithModel(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many seeds on each engine")
+	}
 	for name, c := range map[string]struct {
 		config func(testing.TB) Config
 		seeds  uint64

@@ -103,6 +103,9 @@ func killedBadger(t *testing.T) string {
 }
 
 func TestBadgerWithSmallerBuffers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats the suite with other options")
+	}
 	filetest.SmallerBuffers(t, badgerWriter, map[string]filetest.OpenFunc{"sole copy": openBadger})
 }
 

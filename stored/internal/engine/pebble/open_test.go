@@ -29,6 +29,9 @@ func soleCopy() Config {
 }
 
 func TestSmallerBuffers(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats the suite with other options")
+	}
 	large := Config{MemtableBytes: 32 << 20, CacheBytes: 64 << 20} // as in release 0.1.0
 	filetest.SmallerBuffers(t, opener(large), map[string]filetest.OpenFunc{"index": opener(SmallConfig()), "sole copy": opener(soleCopy())})
 }
