@@ -9,7 +9,7 @@ help: ## List the targets
 run: build ## Run a cluster until Ctrl-C; ARGS=--split passes a flag to "quartet up"
 	bin/quartet up $(ARGS)
 
-compose: build ## Build the image, and start the cluster of docker-compose.yml
+compose: ## Build the image, and start the cluster of docker-compose.yml
 	deploy/docker/up.sh $(ARGS)
 
 build: ## Build bin/quartet and bin/etcdctl

@@ -1,8 +1,8 @@
 # A cluster of three members, each of which runs as three daemons. NATS carries the change feed to the gateways.
 # The service "quartet" balances clients over the gateways:
 #
-#   docker compose up --build --detach          (if no base image can be pulled, run deploy/docker/build.sh instead of --build)
-#   etcdctl put /hello world                    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
+#   make compose                    (or: docker compose up --build --detach)
+#   bin/etcdctl put /hello world    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
 #
 # deploy/docs/compose.md describes the variables and the profiles. An application includes deploy/docker/include.yml instead,
 # which "go test ./deploy/test/compose -update" generates from this file.
@@ -221,7 +221,8 @@ services:
   certs:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
-    build: &build {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
+    build: &build {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"},
+      labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
     command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
       "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["certs:/certs"]

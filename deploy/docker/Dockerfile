@@ -7,11 +7,12 @@ FROM $GO_IMAGE AS build
 WORKDIR /src
 COPY . .
 # An image that was pulled some time ago may have an older Go than go.work asks for.
-RUN GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
+RUN . deploy/goenv.sh && export GOTOOLCHAIN=auto && \
+    go build -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
     for i in 1 2 3; do mkdir -p /image/restore/store-$i /image/restore/consensus-$i; done && \
     mkdir -p -m 1777 /image/root/tmp && \
     mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd && ln -s /quartet /image/bin/quartet && \
-    GOTOOLCHAIN=auto CGO_ENABLED=0 go build -trimpath -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \
+    go build -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \
     cp /etc/ssl/certs/ca-certificates.crt /image
 
 FROM scratch AS quartet

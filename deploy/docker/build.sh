@@ -3,7 +3,13 @@
 # base image can be pulled: deploy/docker/build.sh [IMAGE [TARGET]]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+. deploy/goenv.sh
 image=${1:-quartet:latest}
+# Go does not link a program that is up to date, so the programs stay where "make build" puts them, if they can run here.
+bin=bin
+[ "$(go env GOHOSTOS)/$(go env GOHOSTARCH)" = "linux/$(go env GOARCH)" ] || bin=bin/linux
+GOOS=linux go build -ldflags=-s -o "$bin/" ./deploy/cmd/quartet go.etcd.io/etcd/etcdctl/v3
+umask 022 # the image's user must be able to read its directories
 context=$(mktemp -d)
 trap 'rm -rf "$context"' EXIT
 mkdir -p "$context"/image/{data,certs,root/tmp,bin,restore/{store,consensus}-{1,2,3}}
@@ -16,8 +22,8 @@ for bundle in /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.cr
 done
 [ -f "$bundle" ] || { echo "this machine has no CA bundle; install the package ca-certificates" >&2; exit 1; }
 install -m 644 "$bundle" "$context/image/ca-certificates.crt"
-CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/quartet" ./deploy/cmd/quartet
-CGO_ENABLED=0 GOOS=linux go build -trimpath -ldflags=-s -o "$context/image/bin/etcdctl" go.etcd.io/etcd/etcdctl/v3
+install "$bin/quartet" "$context/image"
+install "$bin/etcdctl" "$context/image/bin"
 # The Dockerfile's later stages, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"
-DOCKER_BUILDKIT=0 docker build --quiet ${2:+--target "$2"} --tag "$image" "$context"
+DOCKER_BUILDKIT=0 docker build --quiet ${2:+--target "$2"} --label "quartet.built-as=$image" --tag "$image" "$context"

@@ -193,7 +193,7 @@ services:
   quartet-certs:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
-    build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}}
+    build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}, labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
     command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["quartet-certs:/certs"]
     read_only: true

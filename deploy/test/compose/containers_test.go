@@ -31,6 +31,7 @@ const (
 	// skipWithin is shorter than the 20 s after which a gRPC client gives up on a silent server.
 	skipWithin  = 15 * time.Second
 	gatewaysMax = 3
+	repository  = "../../.."
 )
 
 // The offsets of a project's host ports.
@@ -49,6 +50,7 @@ type composed struct {
 	program []string // Compose
 	image   string
 	env     []string
+	root    string // of the clone in which the commands run
 	dir     string // holds the files that the guide's commands write, such as .env
 	name    string
 	first   int // port
@@ -63,8 +65,10 @@ func TestCompose(t *testing.T) {
 		t.Skip("the image is the same with -short and with the race detector")
 	}
 	c := newComposed(t)
-	c.run("deploy/docker/build.sh", c.image)
-	c.follow("README.md")
+	if !strings.Contains(c.read("README.md"), "\nmake compose") {
+		t.Error("README.md lacks the command that this test runs")
+	}
+	c.shell("make compose")
 	cl := c.client(c.addr(balancerPort))
 	c.put(cl, "started")
 	c.hasConsole("gatewayd")
@@ -304,9 +308,10 @@ func newComposed(t *testing.T) *composed {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &composed{t: t, ctx: ctx, program: findCompose(t), name: fmt.Sprintf("quartet%d", first), first: first}
+	c := &composed{t: t, ctx: ctx, root: repository, program: findCompose(t), name: fmt.Sprintf("quartet%d", first), first: first}
 	c.image = "quartet-test:" + c.name
 	c.env, c.dir = os.Environ(), t.TempDir()
+	c.set("COMPOSE_PROJECT_NAME", c.name)
 	c.set("QUARTET_IMAGE", c.image)
 	c.set("QUARTET_ENGINE_3", "pebble")
 	c.program = append(c.program, "--project-name", c.name, "--env-file", filepath.Join(c.dir, ".env"))
@@ -361,7 +366,8 @@ func (c *composed) docker(args ...string) string { return c.run("docker", args..
 func (c *composed) run(name string, args ...string) string {
 	c.t.Helper()
 	cmd := exec.CommandContext(c.ctx, name, args...)
-	cmd.Dir, cmd.Env = "../../..", c.env
+	cmd.Dir = c.root
+	cmd.Env = c.env
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Run(); err != nil {

@@ -2,16 +2,14 @@ package compose
 
 import (
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-var composeLine = regexp.MustCompile("docker compose ([^#`\n]*\\w)")
-
 // TestFirstStart starts without an image, so that Compose builds the whole Dockerfile, on a stand-in for its base.
+// After an edit, "make compose" without a usable Go must arrive at the same image.
 func TestFirstStart(t *testing.T) {
 	tier.Compose.Require(t)
 	c := newComposed(t)
@@ -22,7 +20,14 @@ func TestFirstStart(t *testing.T) {
 		c.docker("image", "prune", "--force", "--filter=label=stand-in="+base) // the first stage
 	}()
 	c.env = append(c.env, "QUARTET_GO_IMAGE="+base)
-	c.shell(c.blocks("Start")[0])
+	c.copyClone()
+	c.compose("up", "--detach")
+	built := c.imageID()
+	c.shell(editNoCode)
+	c.shell("mkdir old; ln -s /bin/false old/go; PATH=$PWD/old:$PATH\n" + c.blocks("Start")[0] + "bin/etcdctl get /hello")
+	if c.imageID() != built {
+		t.Error("an edit that changes no code has changed the image")
+	}
 	c.shell(c.blocks("Stop")[1])
 	c.compose("up", "--detach", "single")
 	c.put(c.client(c.addr(singlePort)), "the single member started")
@@ -37,13 +42,4 @@ func (c *composed) read(page string) string {
 		c.t.Fatal(err)
 	}
 	return string(text)
-}
-
-// follow runs the Compose commands of a page.
-func (c *composed) follow(page string) {
-	for _, line := range composeLine.FindAllStringSubmatch(c.read(page), -1) {
-		if c.compose(strings.Fields(line[1])...); c.t.Failed() {
-			c.t.FailNow()
-		}
-	}
 }

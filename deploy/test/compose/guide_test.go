@@ -131,6 +131,7 @@ func (c *composed) shell(block string) string {
 // adapt gives a block the project's name, image, ports and directory.
 func (c *composed) adapt(block string) string {
 	return strings.NewReplacer(
+		"make compose", "(set -a; . "+c.dir+"/.env; make compose)",
 		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
 		"quartet:latest", c.image, "quartet:own", c.image+"-own",
 		"rescue etcdctl", "rescue etcdctl", "etcdctl --endpoints=https", "etcdctl --endpoints=https", // these keep their endpoints

@@ -83,7 +83,7 @@ func startSmallMember(t *testing.T) (*composed, *clientv3.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &composed{t: t, ctx: ctx, env: os.Environ(), name: fmt.Sprintf("quartet%d", port)}
+	c := &composed{t: t, ctx: ctx, root: repository, env: os.Environ(), name: fmt.Sprintf("quartet%d", port)}
 	c.image = "quartet-test:" + c.name
 	t.Cleanup(func() {
 		c.ctx = context.Background() // the test's context is canceled

@@ -1,0 +1,41 @@
+#!/usr/bin/env bash
+# Builds the image and bin/etcdctl, and starts the cluster of docker-compose.yml. The arguments go to Compose's "up".
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+fail() { echo "$1" >&2; exit 1; }
+
+command -v docker >/dev/null || fail 'Docker is not installed (Debian package docker.io). "make run" needs no Docker.'
+compose='docker compose'
+$compose version &>/dev/null || compose=docker-compose
+command -v "${compose% *}" >/dev/null || fail 'Docker Compose is not installed (Debian package docker-compose).'
+docker ps >/dev/null || fail 'The Docker daemon is unreachable. Start it, and check that your user is in the group docker.'
+
+# Compose resolves QUARTET_IMAGE, which may be in .env.
+image=$($compose config | sed -n '/^  certs:$/,/^    image:/s/^    image: //p')
+if go list -m &>/dev/null; then
+  echo 'Building bin/quartet and bin/etcdctl. The first build takes some minutes.'
+  make -s build
+  build=(deploy/docker/build.sh "$image" quartet)
+else
+  echo 'Go is missing or cannot read go.work, so the build needs the base image of the Dockerfile.'
+  build=($compose build certs)
+fi
+
+# An image that was pulled or derived, for example with another engine, must not be replaced.
+built_as=$(docker image inspect --format '{{index .Config.Labels "quartet.built-as"}}' "$image" 2>/dev/null) || built_as=$image
+if [[ $image == quartet:latest || $image == "$built_as" ]]; then
+  "${build[@]}"
+else
+  echo "Using your image $image unchanged."
+fi
+
+if [[ ! -e bin/etcdctl && $OSTYPE == linux* ]]; then
+  container=$(docker create "$image")
+  trap 'docker rm "$container" >/dev/null' EXIT
+  mkdir -p bin
+  docker cp "$container:/usr/local/bin/etcdctl" bin
+fi
+
+stop="To stop the cluster and keep its data, run: $compose --profile '*' down"
+$compose up --detach "$@" || fail "The start failed. If no reason is shown above, run: $compose logs check probe"$'\n'"$stop"
+echo "$stop"

@@ -1,0 +1,113 @@
+package compose
+
+import (
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// TestBuildContext checks that .dockerignore admits each file that the build needs, and otherwise only Go files.
+func TestBuildContext(t *testing.T) {
+	c := &composed{t: t, ctx: t.Context(), root: repository}
+	patterns := strings.Split(c.read(".dockerignore"), "\n")
+	listed := c.run("sh", "-ec", `. deploy/goenv.sh; GOOS=linux go list -deps -f "$0" ./deploy/cmd/quartet`,
+		`{{range .GoFiles}}{{$.ImportPath}}/{{.}} {{end}}{{range .EmbedFiles}}{{$.ImportPath}}/{{.}} {{end}}`)
+	needed := []string{"go.work", "go.work.sum", "deploy/goenv.sh"}
+	for word := range strings.FieldsSeq(listed + c.read("go.work")) {
+		if file, ok := strings.CutPrefix(word, "github.com/quartet-kv/quartet/"); ok {
+			needed = append(needed, file)
+		} else if module, ok := strings.CutPrefix(word, "./"); ok {
+			needed = append(needed, module+"/go.mod", module+"/go.sum")
+		}
+	}
+	for _, file := range needed {
+		if ignored(patterns, file) {
+			t.Errorf(".dockerignore omits %s, which the build needs", file)
+		}
+	}
+	tracked, _ := exec.CommandContext(c.ctx, "git", "-C", repository, "ls-files").Output() // a source archive has no such list
+	for _, file := range append(strings.Fields(string(tracked)), ".env", "bin/etcdctl", "data/m1") {
+		if !ignored(patterns, file) && filepath.Ext(file) != ".go" && !slices.Contains(needed, file) {
+			t.Errorf(".dockerignore admits %s, so an edit of that file compiles the image again", file)
+		}
+	}
+}
+
+// ignored interprets the forms on which all builders agree: PATTERN, **/PATTERN and !PATH. The last match decides.
+func ignored(patterns []string, file string) (result bool) {
+	for _, pattern := range patterns {
+		for path := file; path != "."; path = filepath.Dir(path) {
+			matches, _ := filepath.Match(strings.Replace(pattern, "**", filepath.Dir(path), 1), path) // a comment may be malformed
+			if matches || pattern == "!"+path {
+				result = matches
+			}
+		}
+	}
+	return result
+}
+
+func TestUpNamesWhatIsMissing(t *testing.T) {
+	for want, docker := range map[string]string{
+		"Docker is not installed":  "",
+		"Compose is not installed": "docker() { test $1 != compose; }; export -f docker",
+		"daemon is unreachable":    "docker() { test $1 = compose; }; export -f docker",
+	} {
+		script := docker + "\n" + `ln -s "$(command -v dirname)" "$0" && PATH=$0 "$BASH" ../../docker/up.sh`
+		out, err := exec.CommandContext(t.Context(), "bash", "-c", script, t.TempDir()).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("want a failure with %q, got %v: %s", want, err, out)
+		}
+	}
+}
+
+// editNoCode changes a clone in ways that cannot affect the program.
+const editNoCode = `echo '# edited' | tee -a README.md stored/README.md docker-compose.yml ./.env
+mkdir -p data stored/testdata; touch data/new stored/testdata/new`
+
+// TestMakeCompose repeats the command after each kind of change.
+func TestMakeCompose(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.copyClone()
+	if !strings.Contains(c.run("make", "compose"), "compose --profile '*' down") {
+		t.Fatal("the output lacks the command that stops the cluster")
+	}
+	c.shell("bin/etcdctl put /hello world")
+
+	state := func() string { return c.compose("ps", "--all", "--quiet") + c.run("ls", "-i", "bin") } // a link changes the inode
+	before := state()
+	c.shell(editNoCode)
+	c.run("make", "compose")
+	after := state()
+	if after != before {
+		t.Errorf("the containers and programs changed from\n%sto\n%s", before, after)
+	}
+
+	defer c.docker("rmi", "--force", c.imageID())
+	c.write(filepath.Join(c.root, "deploy/cmd/quartet/edit.go"), `package main; func init() { println("new code") }`)
+	c.run("make", "compose")
+	if !strings.Contains(c.docker("logs", c.container("stored-1")), "new code") {
+		t.Error("the cluster does not run the edited program")
+	}
+
+	c.shell(`printf 'FROM quartet:latest\nLABEL quartet.built-as=another\n' | docker build --tag quartet:latest -`)
+	own := c.imageID()
+	c.run("make", "compose", "ARGS=certs")
+	if c.imageID() != own {
+		t.Error("the user's own image was replaced")
+	}
+}
+
+// copyClone moves the project into a copy of the working tree, whose .env has all settings.
+func (c *composed) copyClone() {
+	c.run("sh", "-ec", `git ls-files --cached --others --exclude-standard | tar -c --ignore-failed-read -T - | tar -x -C "$0"`, c.dir)
+	c.root = c.dir
+}
+
+func (c *composed) imageID() string {
+	return strings.TrimSpace(c.docker("images", "--quiet", c.image))
+}
