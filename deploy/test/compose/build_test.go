@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestBuildContext checks that .dockerignore admits each file that the build needs, and otherwise only Go files.
 func TestBuildContext(t *testing.T) {
+	testcache.Disable()
 	c := &composed{t: t, ctx: t.Context(), root: repository}
 	patterns := strings.Split(c.read(".dockerignore"), "\n")
 	listed := c.run("sh", "-ec", `. deploy/goenv.sh; GOOS=linux go list -deps -f "$0" ./deploy/cmd/quartet`,
@@ -51,6 +53,7 @@ func ignored(patterns []string, file string) (result bool) {
 }
 
 func TestUpNamesWhatIsMissing(t *testing.T) {
+	testcache.Disable()
 	for want, docker := range map[string]string{
 		"Docker is not installed":  "",
 		"Compose is not installed": "docker() { test $1 != compose; }; export -f docker",

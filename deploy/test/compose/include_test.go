@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
 var update = flag.Bool("update", false, "write "+includeFile)
@@ -24,6 +26,7 @@ const (
 
 // TestIncludeFileIsCurrent generates the file that applications include.
 func TestIncludeFileIsCurrent(t *testing.T) {
+	testcache.Disable()
 	source, err := os.ReadFile("../../../docker-compose.yml")
 	if err != nil {
 		t.Fatal(err)
