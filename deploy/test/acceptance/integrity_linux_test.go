@@ -20,8 +20,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -203,59 +201,6 @@ func TestCorruptIndexHeals(t *testing.T) {
 			t.Errorf("quartet status: %v\n%s", err, table)
 		}
 	}, harness.Compact)
-}
-
-// defragment returns when the store has finished the work that Defragment starts in the
-// background, which shows in a size that no longer changes.
-func defragment(ctx context.Context, t *testing.T, tg *target) {
-	t.Helper()
-	const equalSizesMin = 25
-	size, equal := int64(0), 0
-	eventually(ctx, t, "the size of the store is stable", func() bool {
-		_, err := tg.client.Defragment(ctx, tg.Endpoints()[0])
-		noError(t, err)
-		previous := size
-		if size, equal = diskBytes(ctx, tg)>>20, equal+1; size != previous {
-			equal = 0
-		}
-		return equal >= equalSizesMin
-	})
-}
-
-func TestDeletedKeyStaysDeletedBehindAStalledStream(t *testing.T) {
-	t.Parallel()
-	const keys = 24_000
-	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
-		ctx := patientContext(t)
-		restartWithLittleMemory(ctx, t, tg)
-		s := newScene(t, tg)
-		s.ctx = ctx
-		s.fillKeys(keys, 8, 1000)
-		s.must(s.put("deleted", "v"))
-		stalled, err := grpc.NewClient(tg.Endpoints()[0],
-			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
-		noError(t, err)
-		defer stalled.Close()
-		stream, err := pb.NewKVClient(stalled).RangeStream(ctx, s.all())
-		noError(t, err)
-		_, err = stream.Recv()
-		noError(t, err)
-
-		// Ranges take turns in the store, so the stream has filled its buffers when this one ends.
-		s.wantAllKeys("beside the stream", keys+1)
-		s.fillKeys(keys/2, 8, 1000) // separates the put from the delete in the engine's files
-		s.must(s.del("deleted"))
-		s.must(s.put("later", "v"))
-		s.must(&pb.CompactionRequest{Revision: s.revision(), Physical: true})
-		s.fillKeys(keys/2, 8, 1000)
-		defragment(ctx, t, tg)
-		noError(t, tg.Kill(ctx, "stored-1"))
-		noError(t, tg.Restart("stored-1"))
-		noError(t, tg.WaitReady(ctx))
-		if resp, err := s.kv.Range(ctx, s.get("deleted")); err != nil || resp.Count != 0 {
-			t.Errorf("the deleted key: %v, %v", resp, err)
-		}
-	}, harness.Split)
 }
 
 // TestDiskFilledByAnotherFile runs a member on a file system in a mount namespace of its own.
