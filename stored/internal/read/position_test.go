@@ -104,3 +104,17 @@ func TestHistoryWaitsForItsRevisions(t *testing.T) {
 		}
 	})
 }
+
+func TestHistoryIncludesItsLastRevision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openStream(t, 1).server
+		s.metrics.Histories = s.metrics.Reads
+		last := s.state.View().Revision
+		revisions := 0
+		request := &storepb.HistoryRequest{Key: listLong.Key, RangeEnd: listLong.RangeEnd, From: last, To: last}
+		must(t, s.History(request, chunks{each: func(c *storepb.HistoryChunk) { revisions += len(c.Revisions) }}))
+		if revisions != 1 {
+			t.Errorf("got %d revisions, want 1", revisions)
+		}
+	})
+}
