@@ -44,7 +44,7 @@ func shopServer(t *testing.T) *Server {
 	s.Keyspace.Filled(0)
 	s.OpenSession()
 	s.Apply(storetest.Put("b", "v"), storetest.Put("b1", "v"), storetest.Put("c", "v"))
-	s.State.SetAuth(rulesWith(authpb.Permission_READ))
+	s.SetAuth(rulesWith(authpb.Permission_READ))
 	counter := prometheus.NewCounter(prometheus.CounterOpts{})
 	return NewServer(s.State, 1<<30, slog.New(slog.DiscardHandler), Metrics{Reads: counter, Ranges: counter, Txns: counter, Scans: counter})
 }
