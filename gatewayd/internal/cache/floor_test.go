@@ -14,7 +14,7 @@ func TestRangesAndTransactionsNeedEachPartOfTheirFloor(t *testing.T) {
 	m := newModel()
 	c := m.preloaded(t, Config{Bytes: 1 << 20})
 	at := logid.ID{Epoch: 2, Index: 40, Term: 5, Leadership: 7}
-	c.mu.position.at = at
+	c.mu.at = at
 	c.mu.preloaded = true
 	txn := &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: get("k")}}}}
 	ctx, cancel := context.WithCancel(t.Context())
