@@ -147,6 +147,9 @@ func TestMetricFamiliesMatchEtcd(t *testing.T) {
 
 // TestMetricsOfUpCoverEachMemberOnce uses fewer gateways than members.
 func TestMetricsOfUpCoverEachMemberOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts its own servers")
+	}
 	t.Parallel()
 	tg := startFresh(t, harness.Options{Kind: harness.Up, Members: 3, Gateways: 2})
 	if _, err := tg.client.Put(testContext(t), "key", "value"); err != nil {

@@ -25,6 +25,9 @@ func (s *store) checkpoint() {
 }
 
 func TestFullDiskReclaimsLittleGarbageOnce(t *testing.T) {
+	if testing.Short() {
+		t.Skip("fills a disk")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		const keys, overwritten, valueBytes = 40, 10, 1 << 20
 		s := open(t, rowstoretest.Memory(t))
