@@ -46,7 +46,7 @@ type buffer struct {
 	}
 	ordered struct {
 		sync.Mutex
-		tree entryTree // has its own lock
+		tree *btree.BTreeG[entry] // has its own lock
 		n    int
 	}
 }
@@ -134,11 +134,4 @@ func (b *buffer) sorted() []entry {
 	distinct := slices.CompactFunc(all, func(a, b entry) bool { return a.stamp == b.stamp && compareEntries(a, b) == 0 })
 	invariant.Check(len(distinct) == len(all), "a version was appended twice")
 	return distinct
-}
-
-// entryTree is a B-tree. If a field had the B-tree's generic type, each package that imports this one would compile all
-// of the B-tree's methods again.
-type entryTree interface {
-	Set(item entry) (entry, bool)
-	Ascend(from entry, each func(entry) bool)
 }
