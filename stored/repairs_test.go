@@ -108,6 +108,9 @@ func TestRepairWaitsForAQuorumAndForItsTurn(t *testing.T) {
 }
 
 func TestRepairDespiteItsOwnFiles(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repairs many stores")
+	}
 	t.Parallel()
 	for name, file := range map[string]struct{ suffix, content string }{
 		"truncated note":          {".fenced", `{"Reas`},

@@ -32,6 +32,9 @@ func (o oldSender) Export(req *storepb.ExportRequest, g grpc.ServerStreamingServ
 }
 
 func TestTransferFromAnOldSender(t *testing.T) {
+	if testing.Short() {
+		t.Skip("copies a large store")
+	}
 	for _, packed := range []bool{false, true} {
 		c := newCluster(t)
 		var left atomic.Int64
@@ -56,6 +59,9 @@ func writeObjects(s *storetest.Session) {
 }
 
 func TestResumedTransferKeepsTheDictionaries(t *testing.T) {
+	if testing.Short() {
+		t.Skip("copies a large store")
+	}
 	c := newCluster(t)
 	var left atomic.Int64
 	left.Store(1)

@@ -133,6 +133,9 @@ func TestRangeEndOfOneZeroByteIsOpen(t *testing.T) {
 }
 
 func TestRangeStreamAnswersLikeRange(t *testing.T) {
+	if testing.Short() {
+		t.Skip("compares many requests")
+	}
 	onEach(t, func(t *testing.T, tg *target) {
 		s := rangeScene(t, tg)
 		for i := range 300 {

@@ -22,6 +22,9 @@ import (
 // TestPreviewAgreesWithMachine previews the next entries at each position of random logs, and compares the pending
 // changes with the results of these entries.
 func TestPreviewAgreesWithMachine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many seeds")
+	}
 	succeeded := make(map[logpb.Command_Kind]bool)
 	for seed := range uint64(12) {
 		t.Logf("seed %d", seed)

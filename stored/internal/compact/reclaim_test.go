@@ -59,6 +59,9 @@ func TestFullDiskReclaimsLittleGarbageOnce(t *testing.T) {
 }
 
 func TestBookkeepingIsReclaimedWithoutACompaction(t *testing.T) {
+	if testing.Short() {
+		t.Skip("applies many commands")
+	}
 	gateway := func(i int) []*logpb.Command {
 		g := &logpb.Gateway{Name: "g", Lease: 7, Ttl: 60, Watchers: int64(i), ClientUrls: []string{hex.EncodeToString([]byte(rowstoretest.Noise(500)))}}
 		return []*logpb.Command{storetest.Command(logpb.Command_GATEWAY, g)}
