@@ -15,11 +15,14 @@ var packageDir, _ = os.Getwd()
 
 // Disable makes the next "go test" run this package again. It has an effect only during a test, and not in TestMain.
 //
-// Go has no call for that. So Disable makes the test binary's own file an input, which Go deletes after the run.
-// Go records that input only if its path begins in the module.
+// Go has no call for that. So Disable gives the test two inputs that change: the test binary, which Go deletes unless
+// it has the flag -work, and the directory in which each go command creates its work directory.
+// Go records an input only if its path begins in the module.
 func Disable() {
 	// "go test" has just started this binary in this directory, so both exist.
 	binary, _ := os.Executable()
 	dir, _ := filepath.EvalSymlinks(packageDir)
-	_, _ = os.Stat(packageDir + strings.Repeat("/..", strings.Count(dir, "/")) + binary)
+	root := packageDir + strings.Repeat("/..", strings.Count(dir, "/"))
+	_, _ = os.Stat(root + binary)
+	_, _ = os.Stat(root + filepath.Join(binary, "../../.."))
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
@@ -172,6 +173,7 @@ var shortWithOwnCluster = []string{"TestPermissionBypasses", "TestRestartWithAut
 // -short skips most of them.
 func requireTargets(t *testing.T, kinds ...harness.Kind) []harness.Kind {
 	t.Helper()
+	testcache.Disable() // Go has not recorded ACCEPTANCE_TARGETS, on which a skip depends
 	if testing.Short() && !slices.Contains(shortWithOwnCluster, t.Name()) {
 		t.Skip("starts its own servers")
 	}
