@@ -37,7 +37,7 @@ func TestCompleteFindsWhatDidNotRun(t *testing.T) {
 func TestRecordOutlivesOnlyHarmlessChanges(t *testing.T) {
 	const passed = `
 		echo 'echo compose release part' >.ci/full
-		mkdir -p deploy/cmd/quartet other && pin=deploy/cmd/quartet/go.mod
+		mkdir -p deploy/cmd/quartet deploy/embedded other && pin=deploy/cmd/quartet/go.mod
 		printf 'example.com/a v1\ngithub.com/quartet-kv/quartet/stored v2\n' >$pin
 		echo code >other/a.go && commit
 		for name in run compose release part; do record $name 'pass pkg TestA\n'; done
@@ -53,6 +53,9 @@ func TestRecordOutlivesOnlyHarmlessChanges(t *testing.T) {
 		"echo >other/a.go":         all,
 		"mv other/a.go other/a.md": all,
 		"echo >unknown":            all,
+
+		"echo >deploy/embedded/example_test.go":                             "run compose release",
+		"echo 'replace github.com/quartet-kv/quartet/stored => ./x' >>$pin": all,
 	} {
 		t.Run(change, func(t *testing.T) { expectComplaint(t, passed+change+"; commit", ": "+outdated+";") })
 	}
