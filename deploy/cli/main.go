@@ -62,8 +62,9 @@ func asksForVersion(root *cobra.Command, args []string) bool {
 	var flags pflag.FlagSet
 	flags.SetOutput(io.Discard)
 	asked := flags.BoolP("version", "v", false, "")
+	help := flags.BoolP("help", "h", false, "")
 	err = flags.Parse(args)
-	return err == nil && *asked
+	return err == nil && *asked && !*help
 }
 
 // become replaces the process with the program that argv names. It returns only if that fails.
