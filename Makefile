@@ -6,7 +6,8 @@ quick = ./deploy/test/acceptance ./stored/... ./consensusd/... ./gatewayd/... ./
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-9s %s\n", $$1, $$2 }' Makefile
 
-run: build ## Run a cluster until Ctrl-C; ARGS=--split passes a flag to "quartet up"
+run: build ## Run a cluster until Ctrl-C; ARGS=--console-writes passes a flag to "quartet up"
+	@echo "The client is bin/etcdctl. Ctrl-C stops the cluster."
 	bin/quartet up $(ARGS)
 
 compose: ## Build the image, and start the cluster of docker-compose.yml
@@ -18,7 +19,7 @@ build: ## Build bin/quartet and bin/etcdctl
 test: ## Run the quick tests: every daemon, and real clusters in both modes
 	$(go) test -short -vet=off -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(ARGS) $(quick)
 
-test-all: ## Run all tests that need only Go
+test-all: ## Run all tests that need only Go; for both targets, ARGS=-count=1 passes a flag to "go test"
 	$(go) test -vet=off -timeout 30m $(ARGS) work
 
 lint: ## Check the format, and run vet and the linters

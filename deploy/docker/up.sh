@@ -24,6 +24,7 @@ fi
 # An image that was pulled or derived, for example with another engine, must not be replaced.
 built_as=$(docker image inspect --format '{{index .Config.Labels "quartet.built-as"}}' "$image" 2>/dev/null) || built_as=$image
 if [[ $image == quartet:latest || $image == "$built_as" ]]; then
+  echo "Building the image $image from this clone."
   "${build[@]}"
 else
   echo "Using your image $image unchanged."
