@@ -171,7 +171,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.ConsoleWrites, "console-writes", c.ConsoleWrites, "let the console create, change and delete keys")
 	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins from which browsers may send cross-origin requests; empty allows any origin")
 	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
-	c.TLS.addFlags(fs)
+	c.TLS.AddFlags(fs)
 	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; host:port gets the scheme of the first --client-listen address; empty derives them from --client-listen")
 	fs.BoolVar(&c.AdaptClientURLs, "adapt-client-urls", c.AdaptClientURLs, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "consensusd addresses or peer URLs of the cluster's members (required); one reachable member is enough to discover the others")

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -28,25 +29,28 @@ type TLS struct {
 	MinVersion, MaxVersion string
 }
 
-// addFlags adds etcd's flags.
-func (t *TLS) addFlags(fs *pflag.FlagSet) {
+// AddFlags declares the TLS flags of a client port, for both a separate gateway and a member.
+func (t *TLS) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&t.CertFile, "cert-file", t.CertFile, "path of the TLS certificate presented to clients")
 	fs.StringVar(&t.KeyFile, "key-file", t.KeyFile, "path of the private key for --cert-file")
 	fs.StringVar(&t.TrustedCAFile, "trusted-ca-file", t.TrustedCAFile, "path of the CA certificates that verify client certificates; if set, every TLS client must present a certificate")
 	fs.BoolVar(&t.ClientCertAuth, "client-cert-auth", t.ClientCertAuth, "require client certificates, and use a certificate's common name as the user name")
 	fs.StringVar(&t.CRLFile, "client-crl-file", t.CRLFile, "path of the revocation list for client certificates, in DER format")
-	fs.StringSliceVar(&t.AllowedHostnames, "client-cert-allowed-hostname", t.AllowedHostnames, "host names of which a client's certificate must match at least one; empty allows any name")
+	fs.StringSliceVar(&t.AllowedCNs, "client-cert-allowed-cn", t.AllowedCNs, "comma-separated common names of which a client's certificate must have one; empty allows any name")
+	fs.StringSliceVar(&t.AllowedHostnames, "client-cert-allowed-hostname", t.AllowedHostnames, "comma-separated host names of which a client's certificate must match at least one; empty allows any name")
 	fs.BoolVar(&t.Auto, "auto-tls", t.Auto, "generate a self-signed certificate if --cert-file is not set")
-	fs.UintVar(&t.AutoYears, "self-signed-cert-validity", t.AutoYears, "validity of the certificate that --auto-tls generates, in years")
-	fs.StringSliceVar(&t.CipherSuites, "cipher-suites", t.CipherSuites, "cipher suites allowed with TLS 1.2; empty uses Go's defaults")
+	fs.UintVar(&t.AutoYears, "self-signed-cert-validity", t.AutoYears, "validity of generated self-signed certificates, in years")
+	fs.StringSliceVar(&t.CipherSuites, "cipher-suites", t.CipherSuites, "comma-separated cipher suites allowed with TLS 1.2; empty uses Go's defaults")
 	fs.StringVar(&t.MinVersion, "tls-min-version", t.MinVersion, "minimum TLS version: TLS1.2 or TLS1.3")
 	fs.StringVar(&t.MaxVersion, "tls-max-version", t.MaxVersion, "maximum TLS version: TLS1.2 or TLS1.3; empty uses Go's default")
 }
 
-// Validate reads the names, and reports every violation at once.
+// Validate parses the cipher suites and versions, and reports all invalid settings.
 func (t *TLS) Validate() error {
 	var all []error
 	refuse := func(format string, args ...any) { all = append(all, fmt.Errorf(format, args...)) }
+	// A stray comma must not admit the certificates that have no common name.
+	t.AllowedCNs = slices.DeleteFunc(slices.Clone(t.AllowedCNs), func(name string) bool { return name == "" })
 	var err error
 	t.TLSInfo.CipherSuites, err = tlsutil.GetCipherSuites(t.CipherSuites)
 	if err != nil {

@@ -2,9 +2,12 @@ package etcdflags
 
 import (
 	"cmp"
+	"errors"
 	"math"
+	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/quartet-kv/quartet/gatewayd"
@@ -69,4 +72,32 @@ func (c *Config) authentication() {
 	} else {
 		c.warn("--bcrypt-cost=%d is outside %d to %d; using the default, %d", cost, bcrypt.MinCost, bcrypt.MaxCost, g.BcryptCost)
 	}
+}
+
+// clientTLSFlags returns the gateway's TLS flags, bound to the fields of t.
+func clientTLSFlags(t *gatewayd.TLS) *pflag.FlagSet {
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	t.AddFlags(fs)
+	return fs
+}
+
+// clientTLSOptions returns an option of the member for each of the gateway's TLS flags.
+func clientTLSOptions() (all []option) {
+	clientTLSFlags(new(gatewayd.DefaultConfig().TLS)).VisitAll(func(f *pflag.Flag) {
+		all = append(all, option{f.Name, strings.Trim(f.DefValue, "[]"), f.Usage})
+	})
+	return all
+}
+
+// setClientTLS passes the values of clientTLSOptions to the gateway. Lists have etcd's syntax, which has no quotes.
+func (c *Config) setClientTLS() (err error) {
+	clientTLSFlags(&c.Gateway.TLS).VisitAll(func(f *pflag.Flag) {
+		list, ok := f.Value.(pflag.SliceValue)
+		if ok {
+			err = errors.Join(err, list.Replace(c.list(f.Name)))
+		} else {
+			err = errors.Join(err, f.Value.Set(c.values[f.Name]))
+		}
+	})
+	return err
 }

@@ -72,16 +72,8 @@ var topics = []struct {
 		{"auth-token-ttl", "300", "time to live of a simple token, in seconds; 0 selects the default"},
 		{"bcrypt-cost", "10", "bcrypt cost for new passwords, 4 to 31; other values select the default"},
 	}},
-	{"TLS for clients", "", []option{
-		{"cert-file", "", "server certificate for client connections"},
-		{"key-file", "", "private key of --cert-file"},
-		{"auto-tls", "false", "generate a self-signed certificate if --cert-file is not set"},
-		{"trusted-ca-file", "", "CA certificates that client certificates are verified against; makes a client certificate mandatory"},
-		{"client-cert-auth", "false", "require client certificates, and use their common names as user names"},
-		{"client-crl-file", "", "revocation list for client certificates, in DER format"},
-		{"client-cert-allowed-cn", "", "comma-separated common names; a client certificate must have one of them"}, // etcd has this setting only in its file
-		{"client-cert-allowed-hostname", "", "comma-separated host names; a client certificate must be valid for one of them"},
-	}},
+	{"TLS for clients and peers", "tls-min-version tls-max-version cipher-suites self-signed-cert-validity", nil},
+	{"TLS for clients", "", clientTLSOptions()},
 	{"TLS for peers", "", []option{
 		{"peer-cert-file", "", "certificate for connections between members"},
 		{"peer-key-file", "", "private key of --peer-cert-file"},
@@ -94,12 +86,6 @@ var topics = []struct {
 		{"peer-cert-allowed-cn", "", "comma-separated common names; a peer certificate must have one of them"},
 		{"peer-cert-allowed-hostname", "", "comma-separated host names; a peer certificate must be valid for one of them"},
 		{"peer-skip-client-san-verification", "false", "do not check a connecting member's address against its certificate"},
-	}},
-	{"TLS for clients and peers", "", []option{
-		{"tls-min-version", "TLS1.2", "lowest TLS version: TLS1.2 or TLS1.3"},
-		{"tls-max-version", "", "highest TLS version: TLS1.2 or TLS1.3; empty allows the newest"},
-		{"cipher-suites", "", "comma-separated cipher suites for TLS 1.2; empty selects Go's defaults"},
-		{"self-signed-cert-validity", "1", "validity of generated certificates, in years"},
 	}},
 	{"Logging", "", []option{
 		{"log-level", "info", "lowest level that is logged: debug, info, warn, error, panic or fatal"},

@@ -6,10 +6,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-
-	"github.com/quartet-kv/quartet/gatewayd"
 )
 
 // certificateYearsMax keeps the validity of a self-signed certificate within a time.Duration.
@@ -46,18 +42,10 @@ func (c *Config) security(console bool) (problems []error) {
 		c.warn("etcd ignores --client-cert-auth and --trusted-ca-file when it generates a certificate for --auto-tls, " +
 			"but Quartet requires client certificates; remove both flags to accept clients without one")
 	}
-	c.Gateway.TLS = gatewayd.TLS{
-		TLSInfo: transport.TLSInfo{
-			CertFile: v["cert-file"], KeyFile: v["key-file"], TrustedCAFile: v["trusted-ca-file"],
-			ClientCertAuth: c.on("client-cert-auth"), CRLFile: v["client-crl-file"],
-			AllowedCNs: c.list("client-cert-allowed-cn"), AllowedHostnames: c.list("client-cert-allowed-hostname"),
-		},
-		Auto: c.on("auto-tls"), AutoDir: filepath.Join(c.DataDir, "fixtures", "client"), AutoYears: uint(years),
-		CipherSuites: c.list("cipher-suites"), MinVersion: v["tls-min-version"], MaxVersion: v["tls-max-version"],
-	}
-	if err := c.Gateway.TLS.Validate(); err != nil {
-		problems = append(problems, err)
-	}
+	problems = append(problems, c.setClientTLS())
+	c.Gateway.TLS.AutoDir = filepath.Join(c.DataDir, "fixtures", "client")
+	c.Gateway.TLS.AutoYears = uint(years)
+	problems = append(problems, c.Gateway.TLS.Validate())
 	for _, u := range urls {
 		if isSecure(u) && v["cert-file"] == "" && !c.Gateway.TLS.Auto {
 			problems = append(problems, fmt.Errorf("TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme", u))
