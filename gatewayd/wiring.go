@@ -120,7 +120,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	}.Register(d.Metrics)
 	exchange := wireExchange(c, d, s, edge, binding, changes)
 	return []daemon.Stage{
-		{b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, edge.Watch, s.auth.Run, s.auth.RunRounds, s.auth.RunSharing},
+		{b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, edge.Watch, s.auth.Run, s.auth.RunRounds, s.auth.RunSharing, s.auth.RunKeys},
 		background,
 		{s.watch.Run, front.server.Run, s.health.Run, exchange}, // the hub ends its streams while the server waits for them
 	}, front.ready, nil
@@ -201,6 +201,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	s.auth = authn.New(authn.Config{JWT: c.jwt, TokenTTL: c.AuthTokenTTL, BcryptCost: c.BcryptCost, CertNames: c.TLS.ClientCertAuth}, authn.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Stores: authn.AllStores{Directory: b.directory}, Log: d.Log,
 		Terms:           s.authTerms,
+		OldestProtocol:  b.directory.OldestProtocol,
 		DependOn:        b.directory.DependOn,
 		LastStoreFenced: func(ctx context.Context) bool { return s.maintenance.LastStoreFenced(ctx) != nil },
 	})

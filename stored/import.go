@@ -70,9 +70,10 @@ func (i *Import) Leases() []int64 { return i.store.Leases() }
 // ReplaceAuth replaces the users, the roles and the enabled flag with those of another snapshot.
 func (i *Import) ReplaceAuth(snapshotFile string) error { return i.store.ReplaceAuth(snapshotFile) }
 
-// CheckShared returns an error if authentication is enabled and no user has a password. Finish then
-// refuses Shared, because it derives the secret that signs tokens from the password hashes.
-func (i *Import) CheckShared() error { return i.store.CheckShared() }
+// CheckShared returns nil.
+//
+// Deprecated: FinishOptions.Shared works with any users.
+func (i *Import) CheckShared() error { return nil }
 
 // Prepare does the part of Finish that grows with the number of keys. Apply is slower afterwards,
 // because it reads the previous version of each key.

@@ -295,14 +295,11 @@ func TestImportRefusesBadInputAndContinues(t *testing.T) {
 	refused("no key", i.Apply(10, []*mvccpb.Event{put("a", 10, 0), nil}))
 	refused("mod revision 9", i.Apply(10, []*mvccpb.Event{put("a", 10, 0), put("b", 9, 0)}))
 	refused("no such file", i.ReplaceAuth(filepath.Join(t.TempDir(), "missing")))
-	refused("no user has a password", i.CheckShared())
-	refused("no user has a password", finishError(5))
 	refused("below the snapshot's compact revision", finishError(4))
 	refused("above the imported revision", finishError(10))
 	h.apply(t, i, 10)
 	sameKeys(t, "Each", importedKeys(t, i), h.at(10))
-	noError(t, i.ReplaceAuth(h.snapshot(t, etcdSnapshot{})))
-	noError(t, finishError(5))
+	noError(t, finishError(5)) // although no user has a password
 	refused("already finished", i.Apply(11, []*mvccpb.Event{put("a", 11, 0)}))
 }
 

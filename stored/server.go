@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/version"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -149,7 +150,7 @@ func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer
 		defer next.Stop()
 		for sent := (logid.Lineage{}); ; {
 			v := in.state.View()
-			beat := &storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto(), Unconfirmed: v.Unconfirmed}
+			beat := &storepb.Heartbeat{ClusterId: v.ClusterID, Applied: v.Log.Proto(), Unconfirmed: v.Unconfirmed, Protocol: version.Protocol()}
 			if !v.Lineage.SameLeaderships(sent) {
 				beat.Lineage, sent = v.Lineage.Proto(), v.Lineage
 			}

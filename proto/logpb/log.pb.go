@@ -50,6 +50,8 @@ const (
 	Command_TXN_V2 Command_Kind = 16
 	// A LEASE_EXPIRE that gives each lease its own revision. Its batch needs protocol 3.
 	Command_LEASE_EXPIRE_V2 Command_Kind = 17
+	// The body is a key that signs tokens; see auth.NewKey. It replaces a key of an earlier epoch. Its batch needs protocol 4.
+	Command_TOKEN_KEY Command_Kind = 18
 )
 
 // Enum value maps for Command_Kind.
@@ -73,6 +75,7 @@ var (
 		15: "COMPACTOR_TXN",
 		16: "TXN_V2",
 		17: "LEASE_EXPIRE_V2",
+		18: "TOKEN_KEY",
 	}
 	Command_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -93,6 +96,7 @@ var (
 		"COMPACTOR_TXN":    15,
 		"TXN_V2":           16,
 		"LEASE_EXPIRE_V2":  17,
+		"TOKEN_KEY":        18,
 	}
 )
 
@@ -1268,13 +1272,13 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05needs\x18\x05 \x01(\rR\x05needs\x12\x1e\n" +
 	"\n" +
 	"leadership\x18\x06 \x01(\x06R\n" +
-	"leadership\"\xc6\x03\n" +
+	"leadership\"\xd5\x03\n" +
 	"\aCommand\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.quartet.log.v1.Command.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12#\n" +
 	"\rauth_revision\x18\x04 \x01(\x04R\fauthRevision\x12\x14\n" +
-	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xa5\x02\n" +
+	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xb4\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fSESSION_OPEN\x10\x01\x12\x11\n" +
@@ -1295,7 +1299,8 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\rCOMPACTOR_TXN\x10\x0f\x12\n" +
 	"\n" +
 	"\x06TXN_V2\x10\x10\x12\x13\n" +
-	"\x0fLEASE_EXPIRE_V2\x10\x11\">\n" +
+	"\x0fLEASE_EXPIRE_V2\x10\x11\x12\r\n" +
+	"\tTOKEN_KEY\x10\x12\">\n" +
 	"\n" +
 	"AuthChange\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x16\n" +

@@ -3051,7 +3051,9 @@ type Heartbeat struct {
 	// Unconfirmed is true until the position is known to be in the cluster's current log.
 	Unconfirmed bool `protobuf:"varint,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Lineage is that of Status. It is set in the first heartbeat, and in the first after a new leadership.
-	Lineage       *logpb.Lineage `protobuf:"bytes,4,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Lineage *logpb.Lineage `protobuf:"bytes,4,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	// Protocol is the store's protocol version. Releases up to 0.6.0 send 0.
+	Protocol      uint32 `protobuf:"varint,5,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3112,6 +3114,13 @@ func (x *Heartbeat) GetLineage() *logpb.Lineage {
 		return x.Lineage
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
 }
 
 type TokenExpiries_Token struct {
@@ -3439,13 +3448,14 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x14WaitCompactedRequest\x12)\n" +
 	"\x10compact_revision\x18\x01 \x01(\x03R\x0fcompactRevision\"\x17\n" +
 	"\x15WaitCompactedResponse\"\x10\n" +
-	"\x0eObserveRequest\"\xb0\x01\n" +
+	"\x0eObserveRequest\"\xcc\x01\n" +
 	"\tHeartbeat\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12/\n" +
 	"\aapplied\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12 \n" +
 	"\vunconfirmed\x18\x03 \x01(\bR\vunconfirmed\x121\n" +
-	"\alineage\x18\x04 \x01(\v2\x17.quartet.log.v1.LineageR\alineage2\xf4\a\n" +
+	"\alineage\x18\x04 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12\x1a\n" +
+	"\bprotocol\x18\x05 \x01(\rR\bprotocol2\xf4\a\n" +
 	"\x05Store\x12O\n" +
 	"\bOutcomes\x12!.quartet.store.v1.OutcomesRequest\x1a\x1e.quartet.store.v1.OutcomeBatch0\x01\x12F\n" +
 	"\x04Read\x12\x1b.quartet.store.v1.ReadBatch\x1a\x1d.quartet.store.v1.ReadResults(\x010\x01\x12D\n" +

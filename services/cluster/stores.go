@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -43,6 +44,8 @@ type store struct {
 	health health
 	// changed is when health last changed, or zero.
 	changed time.Time
+	// protocol is the version in the last heartbeat, or 0 before the first one.
+	protocol uint32
 }
 
 // health is worse the higher it is.
@@ -64,6 +67,7 @@ type beat struct {
 	// lineage describes the applied entries. abandoned is true if they differ from the current log.
 	lineage   logid.Lineage
 	abandoned bool
+	protocol  uint32 // 0 if err is set
 	err       error
 }
 
@@ -165,13 +169,14 @@ func (all stores) eject(v View) View {
 	return v
 }
 
-// onBeat updates the health of the stores, unless the observer was stopped.
+// onBeat updates the health and the protocol version of a store, unless the observer was stopped.
 func (d *Directory) onBeat(ctx context.Context, b beat) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if ctx.Err() != nil {
 		return
 	}
+	b.store.protocol = cmp.Or(b.protocol, b.store.protocol)
 	// A store of release 0.1.0 does not refuse a caller of another epoch.
 	if d.mu.merge.history.Differs(logid.History{Epoch: b.applied.Epoch}) {
 		b = beat{store: b.store, err: errOtherHistory}
@@ -221,7 +226,7 @@ func (d *Directory) observeStoreOnce(ctx context.Context, s *store, heard func()
 			described = logid.LineageFromProto(h.Lineage)
 		}
 		at := logid.FromProto(h.Applied)
-		b := beat{store: s, unconfirmed: h.Unconfirmed, lineage: described}
+		b := beat{store: s, unconfirmed: h.Unconfirmed, lineage: described, protocol: max(h.Protocol, 1)}
 		_, term := described.Last()
 		if term == at.Term {
 			b.lineage = described.Continued().UpTo(at.Index)

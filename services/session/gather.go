@@ -93,6 +93,8 @@ func protocolOf(kind logpb.Command_Kind) uint32 {
 		return version.CompactorTxn
 	case logpb.Command_TXN_V2, logpb.Command_LEASE_EXPIRE_V2:
 		return version.CommandsV2
+	case logpb.Command_TOKEN_KEY:
+		return version.TokenKey
 	default:
 		return 0
 	}

@@ -18,7 +18,7 @@ import (
 var Release = "0.7.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
-var protocol, oldest = "3", "1"
+var protocol, oldest = "4", "1"
 
 // CompactorTxn is the protocol version that added the command logpb.Command_COMPACTOR_TXN.
 const CompactorTxn = 2
@@ -31,6 +31,9 @@ const Failover = 2
 
 // CommandsV2 is the protocol version that added logpb.Command_TXN_V2 and logpb.Command_LEASE_EXPIRE_V2.
 const CommandsV2 = 3
+
+// TokenKey is the protocol version that added logpb.Command_TOKEN_KEY.
+const TokenKey = 4
 
 // Protocol is this build's.
 func Protocol() uint32 { return number(protocol) }

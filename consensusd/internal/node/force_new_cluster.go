@@ -11,11 +11,11 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
-// Alone is the identity and the metadata with which a log goes on as that of a
-// cluster of one, in a later epoch. Everything in the log counts as committed then,
-// and whoever else was a member is none any more. The log itself is not changed.
+// Alone returns the identity and the metadata with which a log continues as a cluster of one member, in the next epoch.
+// All entries then count as committed, and all other members as removed. Alone does not change the log.
 func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error) {
 	meta, err := s.Meta()
 	if err != nil {
@@ -35,6 +35,8 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	}
 	self = proto.CloneOf(self)
 	self.Learner, self.PendingVoter, self.AutoPromote = false, false, false
+	// An outdated version would look like a rolling upgrade, in which gateways trust the former cluster's signing key.
+	self.Protocol = version.Protocol()
 	// Two members that are recovered separately get the same epoch, so each needs a new history ID.
 	self.History = rand.Uint64() | 1
 	removed := slices.Clip(state.Removed)

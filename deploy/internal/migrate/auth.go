@@ -39,7 +39,7 @@ func (m *migration) copyAuth(ctx context.Context, current authState) error {
 		return err
 	}
 	m.auth, m.authFrom = current, saved
-	return m.store.CheckShared()
+	return nil
 }
 
 // settleAuth gives the store the users and roles that the alarm records, or fails.

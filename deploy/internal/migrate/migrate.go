@@ -113,9 +113,6 @@ func (m *migration) run(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer m.store.Close()
-	if err := m.store.CheckShared(); err != nil {
-		return Result{}, err
-	}
 	defer m.startStream(ctx, position)()
 	if err := m.store.Prepare(); err != nil {
 		return Result{}, err

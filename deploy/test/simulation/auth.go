@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/gatewayd"
 )
@@ -63,7 +64,7 @@ func (w *world) anonymousClient(m *machine) *clientv3.Client {
 	}))
 }
 
-// monitorAuth fails if an endpoint ever serves a read without a token. It never returns.
+// monitorAuth fails if an endpoint ever serves a read without a token, or with a retired one. It never returns.
 func (w *world) monitorAuth(m *machine) {
 	client := w.anonymousClient(m)
 	repeat(monitorPause, func(ctx context.Context) {
@@ -71,5 +72,20 @@ func (w *world) monitorAuth(m *machine) {
 		if err == nil && len(resp.Kvs) > 0 {
 			w.fail("%s serves revision %d to a client without a token", m, resp.Header.Revision)
 		}
+		retired := w.retired.Load()
+		if retired == nil {
+			return
+		}
+		resp, err = client.Get(metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, *retired), canary, clientv3.WithSerializable())
+		if err == nil && len(resp.Kvs) > 0 {
+			w.fail("%s accepts a token of the former cluster", m)
+		}
 	})
+}
+
+// retireToken fails the run if an endpoint accepts the present token before stop is called. The operator calls it while
+// all daemons are down, before they form a new cluster from the same data.
+func (w *world) retireToken() (stop func()) {
+	w.retired.Store(w.token.Load())
+	return func() { w.retired.Store(nil) }
 }

@@ -33,7 +33,7 @@ func newServed() *served {
 func (w *world) markCanary(ctx context.Context) error {
 	s := w.served.Load()
 	resp, err := w.client.Put(ctx, canary, s.mark)
-	if errors.Is(err, rpctypes.ErrInvalidAuthToken) { // a restore has created another cluster
+	if errors.Is(err, rpctypes.ErrInvalidAuthToken) { // a restore or a forced recovery has created another cluster
 		return errors.Join(err, w.logIn(ctx))
 	}
 	if err == nil {

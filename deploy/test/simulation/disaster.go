@@ -101,6 +101,7 @@ func (o *operator) forceOneOf(survivors, lost []*machine) {
 	taken := daemonsOf(lost).takeVolumes()
 	chosen := slices.IndexFunc(survivors, o.force)
 	if chosen >= 0 {
+		defer o.retireToken()()
 		taken.discard()
 		daemonsOf(without(survivors, survivors[chosen])).takeVolumes().discard()
 	} else {

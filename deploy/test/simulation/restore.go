@@ -40,6 +40,7 @@ func (o *operator) restoreAll() {
 
 	o.journal.say("all members lose their volumes, and %s restores a snapshot", m)
 	starts := o.stopAll(members)
+	defer o.retireToken()()
 	for _, member := range members {
 		member.exchange(newVolume(o.dir)).discard()
 	}

@@ -87,6 +87,7 @@ type world struct {
 
 	// The clients' connections.
 	token       rootToken
+	retired     atomic.Pointer[string] // see retireToken
 	dialOptions []grpc.DialOption
 	dialer      *dial.GRPC
 	client      *clientv3.Client

@@ -323,7 +323,7 @@ func TestSignatureCoversTheWholeToken(t *testing.T) {
 			s.expect(token, s.g.Watch(carrying(s.t.Context(), token), []byte("b"), nil), errToken)
 		}
 		keyless := &auth.State{Users: s.first.Users}
-		_, valid := parseSigned(keyless, sign(keyless, keyless.Users["bob"], time.Now(), 0))
+		_, valid := parseSigned(keyless, nil, sign(keyless, keyless.Users["bob"], time.Now(), 0))
 		if valid {
 			s.t.Error("a token is valid without a secret")
 		}

@@ -21,8 +21,8 @@
 // # Tokens
 //
 // A simple token contains the user name, an expiry time and the generation of the password. It is signed with a
-// secret from the replicated state, so every gateway can verify it. Changing the password, deleting the user or
-// disabling authentication revokes the token.
+// key from the replicated state (key.go), so every gateway can verify it. Changing the password, deleting the user
+// or disabling authentication revokes the token.
 //
 // As in etcd, each use extends a simple token by the TTL. The gateway keeps the extended expiry in memory and
 // shares it with the other gateways through the stores (extend.go). A JWT is never extended.
@@ -34,8 +34,8 @@
 //
 // # Goroutines
 //
-// Run reloads the copy, RunRounds confirms it, and RunSharing shares token expiries. The checks run on the
-// caller's goroutine.
+// Run reloads the copy, RunRounds confirms it, RunSharing shares token expiries, and RunKeys replaces an inherited
+// signing key. The checks run on the caller's goroutine.
 package authn
 
 import (
@@ -77,6 +77,8 @@ type Deps struct {
 	Terms   Terms
 	// Clients returns the number of connected clients.
 	Clients func() int64
+	// OldestProtocol is the method of cluster.Directory.
+	OldestProtocol func() (oldest uint32, complete bool)
 	// DependOn receives the position from which each copy of users and roles comes. It may be nil.
 	DependOn func(logid.ID)
 	// LastStoreFenced reports whether the only store is fenced. It may be nil.
@@ -101,6 +103,7 @@ type Guard struct {
 	Deps
 	state  atomic.Pointer[auth.State]
 	loaded chan struct{} // closed once state is set
+	kept   chan struct{} // wakes RunKeys after a change of state
 	// refreshing is held while an answer is compared and kept, so that an older one never
 	// replaces a newer one.
 	refreshing sync.Mutex
@@ -131,10 +134,10 @@ type Guard struct {
 	etcdserverpb.UnsafeAuthServer
 }
 
-// New returns a Guard; Run, RunRounds and RunSharing must run beside it.
+// New returns a Guard. The caller must start Run, RunRounds, RunSharing and RunKeys.
 func New(c Config, d Deps) *Guard {
 	g := &Guard{
-		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1),
+		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1), kept: make(chan struct{}, 1),
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), wanted: make(chan struct{}, 1),
 	}
 	g.first = make(chan struct{})
@@ -243,6 +246,10 @@ func (g *Guard) keep(s *auth.State, epoch, storeEpoch uint64) *auth.State {
 	g.storeEpoch = storeEpoch
 	if has == nil {
 		close(g.loaded)
+	}
+	select {
+	case g.kept <- struct{}{}:
+	default:
 	}
 	return s
 }
@@ -424,8 +431,8 @@ func commonName(ctx context.Context) string {
 // passTTL is how long a caller may wait for a lock. Such a token stays within the gateway.
 const passTTL = 365 * 24 * time.Hour
 
-// Pass is the metadata with which the gateway calls itself for the caller of ctx, for as long as
-// the call lasts. A token that is wrong or outdated goes along as it is: those calls refuse it.
+// Pass returns the metadata with which the gateway calls its own services for the caller of ctx. It has a token that
+// outlasts the call. An invalid or outdated token is passed on unchanged, so that those services refuse it.
 func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	s, err := g.confirmed(ctx, needsNothing)
 	if err != nil || !s.Enabled {
@@ -443,6 +450,10 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	u := s.User(caller.User)
 	if u == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
+	}
+	s, err = g.awaitKey(ctx, s)
+	if err != nil {
+		return nil, err
 	}
 	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, g.clock.Now().Latest().Add(passTTL), 0)), nil
 }

@@ -68,7 +68,7 @@ func withToken(t *testing.T, test func(*tokenFixture)) {
 }
 
 func (f *tokenFixture) newGateway() *Guard {
-	g := New(Config{TokenTTL: testTTL}, Deps{Stores: &f.stores})
+	g := New(Config{TokenTTL: testTTL}, Deps{Edge: firstEpoch(), Stores: &f.stores})
 	g.clock = auth.Clock{Wall: f.wall}
 	g.clock.Now()
 	go g.RunSharing(f.t.Context())
@@ -155,7 +155,7 @@ func TestStreamOutlivesItsToken(t *testing.T) {
 func TestTokenOfFirstReleaseIsExtended(t *testing.T) {
 	withToken(t, func(f *tokenFixture) {
 		claims := append(binary.AppendVarint(nil, time.Now().Add(testTTL).Unix()), "\x03alice"...)
-		f.token = base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(f.state, claims))
+		f.token = base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(f.state.Secret, claims))
 		f.useForAnHour(f.t.Context())
 	})
 }

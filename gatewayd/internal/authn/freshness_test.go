@@ -127,7 +127,7 @@ func TestCopyFollowsARestore(t *testing.T) {
 		old, err := g.refresh(t.Context(), store.Floor{})
 		c.epoch = 2
 		c.first.Version = restoredVersion
-		c.first.Secret = []byte("restored")
+		c.first.Secret = auth.NewKey(2)
 		restored, _ := g.refresh(t.Context(), store.Floor{})
 		unchanged, _ := g.refresh(t.Context(), store.Floor{})
 		if err != nil || restored == old || unchanged != restored || g.keep(old, 1, 1) != restored {

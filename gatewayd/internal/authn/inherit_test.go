@@ -25,7 +25,7 @@ func inheritedFrom(t *testing.T, spec string) (member, gateway *Guard) {
 	if err != nil || inherited.signs != nil || inherited.Describe() != own.Describe() {
 		t.Fatalf("%s is inherited as %s, %v", own.Describe(), inherited.Describe(), err)
 	}
-	deps := Deps{Stores: &tokenStores{}}
+	deps := Deps{Edge: firstEpoch(), Stores: &tokenStores{}}
 	return New(Config{JWT: own, TokenTTL: time.Minute}, deps), New(Config{JWT: inherited, TokenTTL: time.Minute}, deps)
 }
 

@@ -20,7 +20,7 @@ const (
 // presentedUser returns the user of the token that a caller has sent, even if that token is no longer valid, or "".
 func (g *Guard) presentedUser(ctx context.Context, s *auth.State) string {
 	token, _ := tokenOf(ctx)
-	t, simple := parseSigned(s, token)
+	t, simple := parseSigned(s, s.Secret, token)
 	if !simple && g.JWT != nil {
 		return peekClaims(token).User
 	}
@@ -39,7 +39,7 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth
 		ttl = g.JWT.ttl
 	}
 	var issued time.Time
-	if t, _ := parseSigned(s, token); t.renews {
+	if t, _ := parseSigned(s, s.Secret, token); t.renews {
 		issued = time.Unix(t.expiry, 0).Add(-ttl)
 	} else if claims := peekClaims(token); claims.Renews {
 		issued = claims.ExpiresAt.Add(-ttl)
@@ -90,7 +90,7 @@ func (g *Guard) nextUser(ctx context.Context, s *auth.State) string {
 		}
 		return string(now.Name)
 	}
-	t, ok := parseSigned(s, token)
+	t, ok := parseSigned(s, s.Secret, token)
 	if !ok || g.extended.Get(t.id) < g.clock.Now().Steady.Add(tokenLeftMin).Unix() {
 		return ""
 	}

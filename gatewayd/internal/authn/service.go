@@ -2,7 +2,6 @@ package authn
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/base64"
 	"time"
 
@@ -31,8 +30,7 @@ func (g *Guard) change(ctx context.Context, r *etcdserverpb.InternalRaftRequest)
 	}
 	body := &logpb.AuthChange{Request: request}
 	if r.AuthEnable != nil {
-		body.Secret = make([]byte, secretBytes)
-		rand.Read(body.Secret) // never fails
+		body.Secret = auth.NewKey(uint64(g.Edge.Epoch()))
 	}
 	encoded, err := proto.Marshal(body)
 	if err != nil {

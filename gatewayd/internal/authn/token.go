@@ -14,9 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/auth"
 )
 
-// secretBytes is the length of the secret that tokens are signed with.
-const secretBytes = 32
-
 // sign returns a token: claims and signature in base64, with a dot between.
 //
 // Tokens of one user that are issued within one second must differ, or the use of one would extend
@@ -27,7 +24,7 @@ func sign(s *auth.State, u *auth.User, expiry time.Time, serial uint32) string {
 	claims, serial := padVarint(binary.AppendVarint(nil, unixCeil(expiry)), serial)
 	generation, _ := padVarint(binary.AppendUvarint(nil, u.Generation), serial)
 	claims = slices.Concat(claims, generation, u.Name)
-	return base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(s, claims))
+	return base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(s.Secret, claims))
 }
 
 // padVarint lengthens a varint without changing its value. It takes the length from serial, and
@@ -44,8 +41,8 @@ func padVarint(varint []byte, serial uint32) ([]byte, uint32) {
 // unixCeil rounds up to whole seconds, so that a token never expires before its TTL has passed.
 func unixCeil(t time.Time) int64 { return t.Add(time.Second - 1).Unix() }
 
-func signature(s *auth.State, claims []byte) []byte {
-	mac := hmac.New(sha256.New, s.Secret)
+func signature(key, claims []byte) []byte {
+	mac := hmac.New(sha256.New, key)
 	mac.Write(claims)
 	return mac.Sum(nil)
 }
@@ -56,6 +53,10 @@ func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string,
 	if g.JWT != nil && !g.JWT.membersSign {
 		return g.JWT.sign(string(u.Name), s.Revision, renews)
 	}
+	s, err := g.awaitKey(ctx, s)
+	if err != nil {
+		return "", err
+	}
 	now, serial := g.clock.Now(), 2*g.issued.Add(1)
 	if renews {
 		serial++
@@ -64,7 +65,7 @@ func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string,
 		return sign(s, u, now.Latest().Add(g.JWT.ttl), serial), nil // like a JWT, this token is never extended
 	}
 	token := sign(s, u, now.Earliest().Add(g.TokenTTL), serial)
-	if t, ok := parseSigned(s, token); ok && g.register(ctx, t.id, now) {
+	if t, ok := parseSigned(s, s.Secret, token); ok && g.register(ctx, t.id, now) {
 		return token, nil
 	}
 	return sign(s, u, now.Latest().Add(g.TokenTTL), serial), nil // this token depends on its signed expiry
@@ -76,6 +77,9 @@ type stream struct {
 	opened   auth.Instant
 	admitted atomic.Bool // the token was found valid during the stream
 	login    *auth.User  // see loginOf
+	// inheritedKey has signed the token of a stream that was opened during an upgrade. It stays valid for this stream,
+	// because clientv3 does not log in again when the creation of a watcher fails.
+	inheritedKey []byte
 }
 
 type streamKey struct{}
@@ -96,6 +100,9 @@ func (g *Guard) openStream(ctx context.Context, s *auth.State) context.Context {
 	if valid {
 		in.login = g.loginOf(ctx, s, token, caller)
 	}
+	if in.admitted.Load() && g.inheritsKey(s) {
+		in.inheritedKey = s.Secret
+	}
 	return ctx
 }
 
@@ -105,7 +112,11 @@ func (g *Guard) verify(ctx context.Context, s *auth.State, token string) (auth.C
 	if !ok {
 		in = &stream{opened: g.clock.Now()} // a unary call is a stream of one request
 	}
-	t, ok := parseSigned(s, token)
+	key := in.inheritedKey
+	if key == nil {
+		key = g.trustedKey(s)
+	}
+	t, ok := parseSigned(s, key, token)
 	if !ok && g.JWT != nil {
 		return g.JWT.verify(token, in.opened.Wall)
 	}
@@ -128,14 +139,15 @@ type signedToken struct {
 	renews bool  // see Guard.token
 }
 
-func parseSigned(s *auth.State, token string) (signedToken, bool) {
+// parseSigned accepts a token that key has signed, if its user still has the same password in s.
+func parseSigned(s *auth.State, key []byte, token string) (signedToken, bool) {
 	encoded, mac, ok := strings.Cut(token, ".")
 	claims, err := base64.RawURLEncoding.DecodeString(encoded)
-	if !ok || err != nil || len(s.Secret) == 0 {
+	if !ok || err != nil || len(key) == 0 {
 		return signedToken{}, false
 	}
 	got, err := base64.RawURLEncoding.DecodeString(mac)
-	if err != nil || !hmac.Equal(got, signature(s, claims)) {
+	if err != nil || !hmac.Equal(got, signature(key, claims)) {
 		return signedToken{}, false
 	}
 	expiry, n := binary.Varint(claims)

@@ -25,7 +25,7 @@ func users(generation uint64) *auth.State {
 }
 
 func TestSignedTokens(t *testing.T) {
-	g := New(Config{TokenTTL: time.Minute}, Deps{Stores: &tokenStores{}})
+	g := New(Config{TokenTTL: time.Minute}, Deps{Edge: firstEpoch(), Stores: &tokenStores{}})
 	s := users(3)
 	token, err := g.token(t.Context(), s, s.Users["alice"])
 	if err != nil {
@@ -57,7 +57,7 @@ func TestSignedTokens(t *testing.T) {
 }
 
 func FuzzVerify(f *testing.F) {
-	g := &Guard{Config: Config{TokenTTL: time.Minute}}
+	g := New(Config{TokenTTL: time.Minute}, Deps{Edge: firstEpoch()})
 	s := users(3)
 	f.Add("AAAA.AAAA")
 	f.Add("")

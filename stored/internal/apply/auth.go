@@ -84,6 +84,17 @@ func (m *Machine) applyAuth(body []byte) (result, error) {
 	return result{}, nil
 }
 
+// applyTokenKey replaces a signing key of an earlier epoch. It must not read the log's epoch, which differs when the entry
+// is replayed after a forced recovery.
+func (m *Machine) applyTokenKey(key []byte) (result, error) {
+	if auth.KeyEpoch(key) > auth.KeyEpoch(m.state.Auth().Secret) {
+		next := m.state.Auth().WithKey(key)
+		m.row(row.AuthKey(row.AuthHead, ""), next.EncodeHead())
+		m.state.SetAuth(next) // gateways of all releases then load the whole state
+	}
+	return result{}, nil
+}
+
 // permitted returns why the caller may not run a command, or nil. A failed read refuses the command and sets m.failed.
 func (m *Machine) permitted(k *kind, c *command) error {
 	if !m.state.Auth().Enabled || c.caller.Revision == 0 {

@@ -97,6 +97,10 @@ var kinds = [...]kind{
 		protocol: 1, permit: (*Machine).permitAdmin, apply: (*Machine).applyAuth, preview: (*Preview).changeRules,
 		despiteNoSpace: true, despiteCorrupt: true, op: "Auth",
 	},
+	logpb.Command_TOKEN_KEY: {
+		protocol: version.TokenKey, permit: (*Machine).permitAdmin, apply: (*Machine).applyTokenKey, preview: previewNothing,
+		despiteNoSpace: true, despiteCorrupt: true,
+	},
 	logpb.Command_GATEWAY: {
 		protocol: 1, permit: permitAll, apply: (*Machine).applyGateway, preview: (*Preview).gateway,
 		despiteNoSpace: true, despiteCorrupt: true,

@@ -57,7 +57,7 @@ func (w *world) expectOutcome(want error, name string, c *logpb.Command) {
 	}
 	before := state()
 	w.next[1]++
-	w.append(&logpb.Batch{Session: 1, FirstSeq: w.next[1], Needs: version.CommandsV2, Commands: []*logpb.Command{c}})
+	w.append(&logpb.Batch{Session: 1, FirstSeq: w.next[1], Needs: version.Protocol(), Commands: []*logpb.Command{c}})
 	effects := w.apply()
 	got := effects.Outcomes[len(effects.Outcomes)-1].Outcome.Error
 	if (want == nil && got != "") || (want != nil && got != errs.Text(want)) {

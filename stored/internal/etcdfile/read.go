@@ -24,7 +24,7 @@ import (
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
-// secretLabel separates the secret that signs tokens from other hashes of the same data.
+// secretLabel separates the placeholder key from other hashes of the same data.
 const secretLabel = "quartet tokens"
 
 // mappedBytesMax is how much of a bucket is read between two calls of adviseScan.
@@ -124,8 +124,10 @@ func checksum(path string, unchecked bool, report progress.Func) (sum []byte, si
 	return sum, size, nil
 }
 
-// tokenSecret returns a hash of the database that cannot be derived from its checksum.
-func (f *File) tokenSecret() ([]byte, error) {
+// placeholderKey returns the signing key that releases up to 0.6.0 derive from a snapshot. Gateways replace it before the
+// first login. It is part of the seed ID and of the chained hash, so a store without it would not match the stores and
+// logs that these releases have restored from the same file.
+func (f *File) placeholderKey() ([]byte, error) {
 	if f.secret != nil {
 		return f.secret, nil
 	}
@@ -256,8 +258,7 @@ func (f *File) compactRevision(name string) (revision int64, err error) {
 	return revision, err
 }
 
-// AuthState is who may do what, nil if nobody ever said. Tokens are signed with a
-// secret that every restore of the same file finds.
+// AuthState returns the users and roles, or nil if the snapshot has no auth state. Its signing key is a placeholder.
 func (f *File) AuthState() (_ *auth.State, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer f.recoverCorruption(&err)
@@ -295,7 +296,7 @@ func (f *File) AuthState() (_ *auth.State, err error) {
 	}
 	s.Version = 1
 	if s.Enabled {
-		s.Secret, err = f.tokenSecret()
+		s.Secret, err = f.placeholderKey()
 	}
 	return s, err
 }

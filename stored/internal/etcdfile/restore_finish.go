@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"fmt"
 
 	"github.com/quartet-kv/quartet/services/auth"
@@ -15,9 +14,6 @@ import (
 
 // digestBytes is the length of Result.Digest before it is encoded.
 const digestBytes = 16
-
-var errNoPassword = errors.New("authentication is enabled and no user has a password, so the new members cannot derive a common " +
-	"secret for their tokens; add a user with a password (the user needs no role), and try again")
 
 // FinishOptions determine the final state.
 type FinishOptions struct {
@@ -60,31 +56,6 @@ func (r *Restorer) ReplaceAuth(f *File) error {
 	return err
 }
 
-// CheckShared returns an error if the current users do not allow FinishOptions.Shared.
-func (r *Restorer) CheckShared() error {
-	_, err := sharedSecret(r.auth)
-	return err
-}
-
-// sharedSecret derives the secret that signs tokens from the password hashes. Each of those holds a
-// random salt of 128 bits, which only a snapshot reveals.
-func sharedSecret(s *auth.State) ([]byte, error) {
-	if s == nil || !s.Enabled {
-		return nil, nil
-	}
-	h, found := sha256.New(), false
-	h.Write([]byte(secretLabel))
-	for _, name := range auth.Names(s.Users) {
-		password := s.Users[name].Password
-		h.Write(password)
-		found = found || len(password) > 0
-	}
-	if !found {
-		return nil, errNoPassword
-	}
-	return h.Sum(nil), nil
-}
-
 // CheckFinish returns an error if Finish would refuse the options.
 func (r *Restorer) CheckFinish(o FinishOptions) error {
 	switch {
@@ -95,7 +66,7 @@ func (r *Restorer) CheckFinish(o FinishOptions) error {
 	case max(o.Compact, 0) < r.compact:
 		return fmt.Errorf("the compact revision %d is below the snapshot's compact revision %d", o.Compact, r.compact)
 	}
-	return r.CheckShared()
+	return nil
 }
 
 // Finish writes the remaining rows and makes a checkpoint. The Restorer is unusable afterwards,
@@ -123,9 +94,7 @@ func (r *Restorer) finish(o FinishOptions) (result Result, err error) {
 		r.auth = nil // only the auth revision remains, which depends on the snapshot
 	}
 	if o.Shared && r.auth != nil {
-		if r.auth.Secret, err = sharedSecret(r.auth); err != nil {
-			return result, err
-		}
+		r.auth.Secret = nil // the placeholder depends on the snapshot
 	}
 
 	digest := sha256.New()

@@ -1,0 +1,172 @@
+package authn
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/version"
+)
+
+func firstEpoch() *rpc.Edge { return rpc.New(rpc.Config{Directory: &members{}}) }
+
+const copyEpoch = 3
+
+// copyCluster is a cluster that was made from the data of another one.
+type copyCluster struct {
+	*members
+	g         *Guard
+	oldest    atomic.Uint32
+	unheard   atomic.Bool // the version of a store is unknown
+	failing   atomic.Bool // proposals fail
+	proposals atomic.Int64
+}
+
+func newCopyCluster(t *testing.T, key []byte, oldest uint32) *copyCluster {
+	c := &copyCluster{members: newMembers(true)}
+	c.first.Secret = key
+	c.oldest.Store(oldest)
+	c.g = New(Config{TokenTTL: time.Hour, CertNames: true}, Deps{
+		Edge:    rpc.New(rpc.Config{Directory: c, RequestTimeout: 7 * time.Second}),
+		Session: c, Index: c, Reader: c, Terms: c.terms.join(), Clients: c.clients.Load, Stores: &tokenStores{},
+		Log:            slog.New(slog.DiscardHandler),
+		OldestProtocol: func() (uint32, bool) { return c.oldest.Load(), !c.unheard.Load() },
+	})
+	go c.g.RunRounds(t.Context())
+	<-c.g.first
+	return c
+}
+
+func (c *copyCluster) View() cluster.View {
+	view := c.members.View()
+	view.Epoch = copyEpoch
+	return view
+}
+
+func (c *copyCluster) Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
+	if kind != logpb.Command_TOKEN_KEY {
+		return c.members.Propose(ctx, kind, body)
+	}
+	c.proposals.Add(1)
+	if c.failing.Load() {
+		return nil, errors.New("no outcome")
+	}
+	c.now.Store(c.now.Load().WithKey(body))
+	return &storepb.Outcome{}, nil
+}
+
+func (c *copyCluster) logIn(ctx context.Context) (context.Context, error) {
+	token, err := c.g.token(ctx, c.first, c.first.User("alice"))
+	return carrying(ctx, token), err
+}
+
+// lock returns the context of the calls that the lock service makes for a caller without a token.
+func (c *copyCluster) lock(ctx context.Context) (context.Context, error) {
+	pass, err := c.g.Pass(auth.WithCaller(ctx, auth.Caller{User: "alice", Revision: auth.AnyRevision}))
+	return metadata.NewIncomingContext(ctx, pass), err
+}
+
+// expectAll checks every way in which a token is verified.
+func (c *copyCluster) expectAll(ctx context.Context, t *testing.T, want error) {
+	t.Helper()
+	_, _, serializable := c.g.IdentifyCaller(ctx, true)
+	got := map[string]error{
+		"write": errorOf(c.g.PresumeCaller(ctx)), "serializable read": serializable,
+		"keep-alive": c.g.Lease(c.g.openStream(ctx, c.g.state.Load()), 7, true),
+	}
+	for name, call := range callsOfTheGateway {
+		got[name] = call(c.g, ctx)
+	}
+	for name, err := range got {
+		if !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", name, err, want)
+		}
+	}
+}
+
+func TestInheritedKeyIsNeverUsed(t *testing.T) {
+	for _, key := range [][]byte{nil, make([]byte, 32), auth.NewKey(1), auth.NewKey(copyEpoch - 1)} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCopyCluster(t, key, version.TokenKey)
+			c.failing.Store(true)
+			go c.g.RunKeys(t.Context())
+			c.expectAll(c.alice(t), t, errToken)
+			signers := []func(context.Context) (context.Context, error){c.logIn, c.lock}
+			for _, signer := range signers {
+				_, err := signer(t.Context())
+				if !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+					t.Errorf("signing with the inherited key returned %v", err)
+				}
+			}
+			time.AfterFunc(time.Second, func() { c.failing.Store(false) })
+			for _, signer := range signers {
+				ctx, _ := signer(t.Context())
+				c.expectAll(ctx, t, nil)
+			}
+			c.expectAll(c.alice(t), t, errToken)
+		})
+	}
+}
+
+func TestWaitingLoginGetsNoTokenAfterAuthIsDisabled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCopyCluster(t, auth.NewKey(1), version.TokenKey)
+		go c.g.AuthDisable(t.Context(), &pb.AuthDisableRequest{})
+		_, err := c.logIn(t.Context())
+		if !errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) {
+			t.Errorf("the login returned %v", err)
+		}
+		_, err = c.g.AuthEnable(t.Context(), &pb.AuthEnableRequest{})
+		if err != nil || c.g.inheritsKey(c.now.Load()) {
+			t.Errorf("enabling auth has not drawn a key for this epoch; %v", err)
+		}
+	})
+}
+
+func TestKeyIsReplacedAfterTheLastUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCopyCluster(t, make([]byte, 32), version.TokenKey-1)
+		go c.g.RunKeys(t.Context())
+		expectProposals := func(want int64) {
+			t.Helper()
+			time.Sleep(time.Minute) // synctest's clock
+			if c.proposals.Load() != want {
+				t.Errorf("%d keys were proposed, want %d", c.proposals.Load(), want)
+			}
+		}
+		expectProposals(0)
+		early, _ := c.logIn(t.Context())
+		c.expectAll(early, t, nil)
+		open := c.g.openStream(early, c.first)
+
+		c.unheard.Store(true)
+		c.oldest.Store(version.TokenKey)
+		expectProposals(0)
+		c.unheard.Store(false)
+		expectProposals(1)
+		c.expectAll(early, t, errToken)
+		err := c.g.Watch(open, []byte("a"), nil)
+		if err != nil {
+			t.Errorf("a stream from before the replacement: %v", err)
+		}
+		_, _ = c.g.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "alice"})
+		err = c.g.Watch(open, []byte("a"), nil)
+		if !errors.Is(err, errToken) {
+			t.Errorf("the same stream after a change of the password: %v", err)
+		}
+	})
+}

@@ -1,0 +1,26 @@
+package cluster
+
+import (
+	"cmp"
+
+	"github.com/quartet-kv/quartet/services/version"
+)
+
+// OldestProtocol returns the lowest protocol version of this build, the members and their stores. A store counts with its
+// last heartbeat, and one of release 0.6.0 or older as version 1. Daemons whose version is unknown do not count.
+// complete is false until a member has started, and the first call to each store has succeeded or failed.
+func (d *Directory) OldestProtocol() (oldest uint32, complete bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	view := d.View()
+	oldest = version.Protocol()
+	complete = view.Supports(1)
+	for _, m := range view.Members {
+		oldest = min(oldest, cmp.Or(m.Protocol, oldest))
+	}
+	for _, s := range d.mu.stores {
+		oldest = min(oldest, cmp.Or(s.protocol, oldest))
+		complete = complete && (s.protocol != 0 || s.health != well)
+	}
+	return oldest, complete
+}
