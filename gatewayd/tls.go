@@ -35,7 +35,7 @@ func (t *TLS) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&t.KeyFile, "key-file", t.KeyFile, "path of the private key for --cert-file")
 	fs.StringVar(&t.TrustedCAFile, "trusted-ca-file", t.TrustedCAFile, "path of the CA certificates that verify client certificates; if set, every TLS client must present a certificate")
 	fs.BoolVar(&t.ClientCertAuth, "client-cert-auth", t.ClientCertAuth, "require client certificates, and use a certificate's common name as the user name")
-	fs.StringVar(&t.CRLFile, "client-crl-file", t.CRLFile, "path of the revocation list for client certificates, in DER format")
+	fs.StringVar(&t.CRLFile, "client-crl-file", t.CRLFile, "path of the revocation list for client certificates, in PEM or DER format")
 	fs.StringSliceVar(&t.AllowedCNs, "client-cert-allowed-cn", t.AllowedCNs, "comma-separated common names of which a client's certificate must have one; empty allows any name")
 	fs.StringSliceVar(&t.AllowedHostnames, "client-cert-allowed-hostname", t.AllowedHostnames, "comma-separated host names of which a client's certificate must match at least one; empty allows any name")
 	fs.BoolVar(&t.Auto, "auto-tls", t.Auto, "generate a self-signed certificate if --cert-file is not set")

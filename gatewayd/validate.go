@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/url"
 	"strconv"
@@ -11,13 +12,12 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
-
 	"github.com/quartet-kv/quartet/gatewayd/internal/audit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/server"
 	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // Validate implements daemon.Config. It reports every invalid setting, and reads the files that auth needs.
@@ -138,9 +138,9 @@ func invalidFlag[T quantity | string](flag string, value T, remedy string) error
 func (t *TLS) checkFiles() (err error) {
 	switch {
 	case t.CertFile != "" && t.KeyFile != "":
-		_, err = t.ServerConfig()
+		_, _, err = trust.ServerConfig(t.TLSInfo, slog.Default())
 	case t.TrustedCAFile != "": // the certificate of --auto-tls may not exist yet
-		_, err = tlsutil.NewCertPool([]string{t.TrustedCAFile})
+		_, _, err = trust.ClientConfig(t.TLSInfo, slog.Default())
 	}
 	if err != nil {
 		return fmt.Errorf("load the client TLS files (--cert-file, --key-file, --trusted-ca-file): %w", err)

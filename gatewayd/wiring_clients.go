@@ -39,10 +39,6 @@ type clientSide struct {
 
 // listen opens the addresses of c. With --auto-tls, it sets the certificate in c.
 func listen(c *Config, d Deps) (*server.Listeners, error) {
-	err := daemon.CheckRevocations("client-crl-file", c.TLS.CRLFile)
-	if err != nil {
-		d.Log.Warn("reading the revocation list failed; every client certificate is rejected until the file is valid", "err", err)
-	}
 	return server.Listen(server.ListenConfig{
 		Clients: c.ClientListen, ClientsHTTP: c.ClientHTTPListen, Metrics: c.MetricsListen, Console: c.ConsoleListen,
 		HasCertificate: c.TLS.on(), TLS: &c.TLS.TLSInfo, MakeCertificate: c.TLS.make,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/services/socket"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // CheckMember reports every reason why a member cannot start that is visible without opening its log and
@@ -87,10 +89,7 @@ func checkPeerTLS(c etcdflags.Config) error {
 	if !slices.ContainsFunc(c.ListenPeer, usesTLS) || c.PeerTLS.Empty() {
 		return nil
 	}
-	_, err := c.PeerTLS.ServerConfig()
-	if err == nil {
-		_, err = c.PeerTLS.ClientConfig()
-	}
+	_, _, err := trust.ServerConfig(*c.PeerTLS, slog.Default())
 	if err != nil {
 		return fmt.Errorf("TLS for peers (--peer-cert-file, --peer-key-file, --peer-trusted-ca-file): %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // peerNetwork connects a member to the other members.
@@ -31,7 +32,8 @@ func newPeerNetwork(c etcdflags.Config, log *slog.Logger) (*peerNetwork, error) 
 		info = *c.PeerTLS
 	}
 	if slices.ContainsFunc(c.ListenPeer, func(addr string) bool { return c.PeerListenerTLS(addr) != nil }) {
-		if _, err := info.ClientConfig(); err != nil { // fail before the data directory is opened
+		_, _, err := trust.ClientConfig(info, log)
+		if err != nil { // fail before the data directory is opened
 			return nil, fmt.Errorf("TLS between members: %w", err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -124,6 +125,7 @@ func (o *backupRunOptions) clientConfig() (clientv3.Config, error) {
 	if o.skipVerify {
 		c.TLS = cmp.Or(c.TLS, &tls.Config{MinVersion: tls.VersionTLS12})
 		c.TLS.InsecureSkipVerify = true
+		trust.Warn(slog.Default(), o.client.tls.TrustedCAFile, errors.New("--insecure-skip-tls-verify accepts every server"))
 	}
 	return c, err
 }

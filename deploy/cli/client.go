@@ -50,7 +50,7 @@ func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	return f
 }
 
-// config is for a client that connects when it is first used.
+// config returns the configuration of a client that connects at its first call.
 func (f *clientFlags) config() (clientv3.Config, error) {
 	for name, variable := range clientVariables {
 		if value := os.Getenv(variable); value != "" && !f.fs.Changed(name) {
@@ -67,11 +67,14 @@ func (f *clientFlags) config() (clientv3.Config, error) {
 		return c, fmt.Errorf("--cert=%s and --key=%s: set both flags or neither", f.tls.CertFile, f.tls.KeyFile)
 	}
 	if f.tls.TrustedCAFile != "" || f.tls.CertFile != "" || strings.HasPrefix(f.endpoints[0], "https://") {
-		t, err := f.tls.ClientConfig()
+		t, _, err := trust.ClientConfig(f.tls, slog.Default())
 		if err != nil {
 			return c, fmt.Errorf("--cacert=%s --cert=%s --key=%s: %w", f.tls.TrustedCAFile, f.tls.CertFile, f.tls.KeyFile, err)
 		}
 		c.TLS = t
+	}
+	if isPlaintext(f.endpoints[0]) { // the client takes the scheme of the first endpoint for all
+		trust.WarnUnused(slog.Default(), f.tls, "the first endpoint begins with http://, which disables TLS")
 	}
 	if f.user != "" {
 		name, password, ok := strings.Cut(f.user, ":")
@@ -83,14 +86,18 @@ func (f *clientFlags) config() (clientv3.Config, error) {
 	return c, nil
 }
 
+func isPlaintext(endpoint string) bool {
+	return strings.HasPrefix(strings.ToLower(endpoint), "http://")
+}
+
 // reloadCAs makes the clients of c read --cacert for each connection. The option overrides the scheme of every
 // endpoint, so a list with a plaintext endpoint keeps the CAs of the start. So does a pipe, which can be read only once.
 func (f *clientFlags) reloadCAs(c *clientv3.Config, log *slog.Logger) {
 	if file, err := os.Stat(f.tls.TrustedCAFile); err == nil && !file.Mode().IsRegular() {
 		return
 	}
-	plaintext := func(endpoint string) bool { return strings.HasPrefix(strings.ToLower(endpoint), "http://") }
-	if cas := trust.NewCAs(f.tls.TrustedCAFile, log); cas != nil && !slices.ContainsFunc(c.Endpoints, plaintext) {
+	cas := trust.NewCAs(f.tls.TrustedCAFile, log)
+	if cas != nil && !slices.ContainsFunc(c.Endpoints, isPlaintext) {
 		c.DialOptions = append(c.DialOptions, grpc.WithTransportCredentials(cas.ClientCredentials(c.TLS)))
 	}
 }

@@ -82,7 +82,7 @@ var topics = []struct {
 		{"peer-client-key-file", "", "private key of --peer-client-cert-file"},
 		{"peer-trusted-ca-file", "", "CA certificates that peer certificates are verified against"},
 		{"peer-client-cert-auth", "false", "require a certificate from connecting members"},
-		{"peer-crl-file", "", "revocation list for peer certificates, in DER format"},
+		{"peer-crl-file", "", "revocation list for peer certificates, in PEM or DER format"},
 		{"peer-cert-allowed-cn", "", "comma-separated common names; a peer certificate must have one of them"},
 		{"peer-cert-allowed-hostname", "", "comma-separated host names; a peer certificate must be valid for one of them"},
 		{"peer-skip-client-san-verification", "false", "do not check a connecting member's address against its certificate"},

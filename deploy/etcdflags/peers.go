@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -49,6 +50,7 @@ func (c *Config) peerSecurity() (problems []error) {
 		}
 	}
 	listensWithTLS := slices.ContainsFunc(urls, isSecure)
+	c.warnAboutUnusedPeerFlags(listensWithTLS)
 	if !listensWithTLS && !c.on("peer-auto-tls") && cmp.Or(c.values["peer-cert-file"], c.values["peer-trusted-ca-file"], c.Peers.serverName) == "" {
 		return nil
 	}
@@ -77,6 +79,23 @@ func (c *Config) peerSecurity() (problems []error) {
 		problems = append(problems, errors.New("TLS key/cert (--peer-cert-file, --peer-key-file) must be provided for peer URLs with HTTPS scheme"))
 	}
 	return problems
+}
+
+// warnAboutUnusedPeerFlags names the files and rules that a peer listener does not apply.
+func (c *Config) warnAboutUnusedPeerFlags(listensWithTLS bool) {
+	var set []string
+	for _, name := range strings.Fields("cert-file key-file client-cert-file client-key-file trusted-ca-file crl-file cert-allowed-cn cert-allowed-hostname") {
+		if v := c.values["peer-"+name]; v != "" {
+			set = append(set, "--peer-"+name+"="+v)
+		}
+	}
+	switch flags := strings.Join(set, " "); {
+	case flags == "":
+	case listensWithTLS && c.on("peer-auto-tls") && c.values["peer-cert-file"] == "":
+		c.warn("%s: no effect, because --peer-auto-tls accepts every peer; set --peer-cert-file and --peer-key-file", flags)
+	case len(c.Peers.Plaintext) > 0:
+		c.warn("%s: no effect on the listener at %s, because its URL in --listen-peer-urls is not https", flags, strings.Join(c.Peers.Plaintext, ", "))
+	}
 }
 
 // MakePeerCertificate makes the certificate that --peer-auto-tls asks for.

@@ -2,12 +2,10 @@ package daemon
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
@@ -57,12 +55,9 @@ func CheckRevocations(flag, path string) error {
 	if path == "" {
 		return nil
 	}
-	der, err := os.ReadFile(path)
-	if err == nil {
-		_, err = x509.ParseRevocationList(der)
-	}
+	err := trust.CheckRevocations(path)
 	if err != nil {
-		return fmt.Errorf("--%s=%s: %w; the file must be a DER-encoded version 2 revocation list; `openssl crl -outform DER` converts a PEM list that has a CRL number", flag, path, err)
+		return fmt.Errorf("--%s=%s: %w", flag, path, err)
 	}
 	return nil
 }
@@ -89,12 +84,13 @@ func (t *TLSFlags) Validate() error {
 	return nil
 }
 
-// Client is the side of who connects, nil for plaintext.
+// Client returns the configuration of outgoing connections, or nil for plaintext.
 func (t *TLSFlags) Client() (*tls.Config, error) {
 	if t.cert == "" {
 		return nil, nil
 	}
-	return t.info().ClientConfig()
+	config, _, err := trust.ClientConfig(*t.info(), slog.Default())
+	return config, err
 }
 
 // Server returns the configuration of a listener, or nil for plaintext. It reads the files for each connection.
@@ -102,11 +98,10 @@ func (t *TLSFlags) Server() (*tls.Config, error) {
 	if t.cert == "" {
 		return nil, nil
 	}
-	config, err := t.info().ServerConfig()
+	config, cas, err := trust.ServerConfig(*t.info(), slog.Default())
 	if err != nil {
 		return nil, err
 	}
-	cas := trust.NewCAs(t.ca, slog.Default())
 	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return cas.Apply(config), nil }
 	return config, nil
 }

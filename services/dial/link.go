@@ -177,12 +177,11 @@ func (l *link) connect(ctx context.Context, peerURL string) (net.Conn, error) {
 }
 
 func (l *link) handshake(ctx context.Context, conn net.Conn, serverName string) (*tls.Conn, error) {
-	config, err := l.tls.ClientConfig()
+	config, _, err := trust.ClientConfig(l.tls, l.log)
 	if err != nil {
 		return nil, err
 	}
 	config.RootCAs = l.cas.Pool()
-	l.tls.ConfigureCRLVerification(config)
 	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, serverName), []string{"h2"}
 	secure := tls.Client(conn, config)
 	return secure, secure.HandshakeContext(ctx)

@@ -13,10 +13,9 @@ import (
 
 // WithTLS makes a GRPC present and verify certificates with the files of info, which are read for each connection.
 func WithTLS(info transport.TLSInfo) (grpc.DialOption, error) {
-	config, err := info.ClientConfig()
+	config, cas, err := trust.ClientConfig(info, slog.Default())
 	if err != nil {
 		return nil, fmt.Errorf("configure TLS for connections to other daemons: %w", err)
 	}
-	info.ConfigureCRLVerification(config)
-	return grpc.WithTransportCredentials(trust.NewCAs(info.TrustedCAFile, slog.Default()).ClientCredentials(config)), nil
+	return grpc.WithTransportCredentials(cas.ClientCredentials(config)), nil
 }

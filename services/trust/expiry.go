@@ -3,7 +3,6 @@ package trust
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"maps"
 	"os"
 	"strings"
@@ -58,11 +57,9 @@ func Expiries() map[string]int64 {
 			continue
 		}
 		content, _ := os.ReadFile(path)
-		for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
-			cert, err := x509.ParseCertificate(block.Bytes)
-			if err == nil { // the file may also hold the key
-				keepEarliest(all, strings.ToValidUTF8(path, "?"), cert) // labels and messages must be UTF-8
-			}
+		found, _ := parse(content) // the file may also hold the key
+		for _, cert := range found.certs {
+			keepEarliest(all, strings.ToValidUTF8(path, "?"), cert) // labels and messages must be UTF-8
 		}
 	}
 	return all

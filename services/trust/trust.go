@@ -1,21 +1,22 @@
-// Package trust reloads a file of trusted CAs, so that a CA can be rotated without a restart. It also reports when
-// the certificates of the process expire (expiry.go).
+// Package trust reads certificates, keys, CAs and revocation lists, and builds TLS configurations from them. It logs
+// every file that lacks its effect, and reports when the certificates of the process expire (expiry.go).
 //
-// The file is read by its path for each handshake, like certificates and keys. That covers every way to replace it,
-// including the swap of a symbolic link by which Kubernetes updates a Secret. The package only supplies the pool:
-// crypto/tls still verifies chains and host names.
+// Each file is read by its path for each handshake. That covers every way to replace it, including the swap of a
+// symbolic link by which Kubernetes updates a Secret. crypto/tls verifies chains and host names.
 package trust
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"os"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc/credentials"
@@ -25,22 +26,43 @@ import (
 type CAs struct {
 	path string
 	log  *slog.Logger
+	// firstErr is the problem that the file had at the first read.
+	firstErr error
 
 	mu      sync.Mutex
-	pool    *x509.CertPool // never nil, which would trust the system's CAs
-	content []byte         // of the last read; empty if it failed
+	bundle  bundle
+	content []byte // of the last read; empty if it failed
 }
 
-// NewCAs reads the file, or returns nil if path is empty. Callers validate the file with their other TLS files.
-// At this first read the intact certificates of a broken file count, as in etcd.
+// bundle has the certificates of a file.
+type bundle struct {
+	certs []*x509.Certificate
+	pool  *x509.CertPool // never nil, which would trust the system's CAs
+}
+
+// checkIssuers detects a server's or client's certificate in place of its CA's.
+func (b bundle) checkIssuers() error {
+	if slices.ContainsFunc(b.certs, func(c *x509.Certificate) bool { return c.IsCA || bytes.Equal(c.RawIssuer, c.RawSubject) }) {
+		return nil
+	}
+	return errors.New("no certificate in the file is a CA, so only these exact certificates are trusted")
+}
+
+// NewCAs reads the file, or returns nil if path is empty. It logs a broken file, whose intact certificates count at
+// this first read, as in etcd. An unreadable file trusts nobody.
 func NewCAs(path string, log *slog.Logger) *CAs {
 	if path == "" {
 		return nil
 	}
-	c := &CAs{path: path, log: log}
-	c.content, _ = os.ReadFile(path) // an unreadable file trusts nobody
-	c.pool, _ = parse(c.content)
-	return c
+	content, readErr := os.ReadFile(path)
+	first, err := parse(content)
+	err = cmp.Or(readErr, err)
+	if err != nil {
+		Warn(log, path, fmt.Errorf("%w; usable CAs: %d", err, len(first.certs)))
+	} else {
+		Warn(log, path, first.checkIssuers())
+	}
+	return &CAs{path: path, log: log, firstErr: err, bundle: first, content: content}
 }
 
 // Pool returns the CAs that the file has now. While the file is broken, it returns the previous CAs.
@@ -48,49 +70,43 @@ func (c *CAs) Pool() *x509.CertPool {
 	if c == nil {
 		return nil
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	content, err := os.ReadFile(c.path)
-	if bytes.Equal(content, c.content) {
-		return c.pool
-	}
-	c.content = content
-	var pool *x509.CertPool
-	if err == nil {
-		pool, err = parse(content)
-	}
-	if err != nil {
-		c.log.Warn("reloading the trusted CAs failed; the previous CAs stay in use", "path", c.path, "err", err)
-		return c.pool
-	}
-	c.log.Info("reloaded the trusted CAs", "path", c.path)
-	c.pool = pool
-	return pool
+	return c.current().pool
 }
 
-// parse returns the certificates that it could read, and an error unless the content is an intact bundle.
-func parse(content []byte) (*x509.CertPool, error) {
-	pool, count := x509.NewCertPool(), 0
-	for block, rest := pem.Decode(content); block != nil; block, rest = pem.Decode(rest) {
+func (c *CAs) current() bundle {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	content, readErr := os.ReadFile(c.path)
+	if bytes.Equal(content, c.content) {
+		return c.bundle
+	}
+	c.content = content
+	next, err := parse(content)
+	err = cmp.Or(readErr, err)
+	if err != nil {
+		c.log.Warn("reloading the trusted CAs failed; the previous CAs stay in use", "path", c.path, "err", err)
+		return c.bundle
+	}
+	c.log.Info("reloaded the trusted CAs", "path", c.path)
+	Warn(c.log, c.path, next.checkIssuers())
+	c.bundle = next
+	return next
+}
+
+// parse returns the intact certificates, and an error if the content has anything else.
+func parse(content []byte) (bundle, error) {
+	b := bundle{pool: x509.NewCertPool()}
+	blocks, problem := decode(content, "CERTIFICATE")
+	for i, block := range blocks {
 		cert, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return pool, err
+			problem = cmp.Or(problem, fmt.Errorf("block %d (%.30q) is not a valid certificate: %w", i+1, block.Type, err))
+			continue
 		}
-		pool.AddCert(cert)
-		count++
+		b.pool.AddCert(cert)
+		b.certs = append(b.certs, cert)
 	}
-	if count == 0 {
-		return pool, errors.New("the file has no PEM certificate")
-	}
-	for line := range bytes.Lines(content) { // pem.Decode skips a malformed block silently
-		if bytes.HasPrefix(line, []byte("-----BEGIN")) {
-			count--
-		}
-	}
-	if count < 0 {
-		return pool, errors.New("the file has a truncated or malformed PEM block")
-	}
-	return pool, nil
+	return b, problem
 }
 
 // Apply returns a copy of config for one handshake, as a client or a server, that trusts the current CAs.

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
+
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // imageCAs holds the public CAs in Quartet's container image. The file is outside Go's search path, so that a member
@@ -27,16 +30,22 @@ func rootCAs(bundle string) (*x509.CertPool, error) {
 			return nil, errors.New("SSL_CERT_FILE: " + err.Error()) // fs.ErrNotExist would mean a missing object
 		}
 	}
+	file := os.Getenv("AWS_CA_BUNDLE")
+	if file != os.Getenv("SSL_CERT_FILE") {
+		trust.Warn(slog.Default(), file, errors.New("AWS_CA_BUNDLE is not read; set SSL_CERT_FILE"))
+	}
 	return roots, nil
 }
 
 func addCAs(roots *x509.CertPool, file string) error {
-	pem, err := os.ReadFile(file)
+	content, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
-	if !roots.AppendCertsFromPEM(pem) {
-		return fmt.Errorf("%s contains no PEM certificate", file)
+	text, err := trust.PEM(content, "CERTIFICATE")
+	if !roots.AppendCertsFromPEM(text) {
+		return errors.Join(fmt.Errorf("%s contains no PEM certificate", file), err)
 	}
+	trust.Warn(slog.Default(), file, err)
 	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"crypto"
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // JWT gives out and takes tokens as RFC 7519 has them, with etcd's claims. They hold
@@ -29,11 +32,19 @@ type JWT struct {
 // errVerifyOnly is etcd's answer of a gateway that has no private key.
 var errVerifyOnly = errors.New("auth: token signing attempted with verify-only key")
 
-// ParseTokens reads etcd's --auth-token: nil for "simple", else what follows "jwt,".
+// ParseTokens reads etcd's --auth-token and its key files, and logs what has no effect. It returns nil for simple tokens.
 func ParseTokens(spec string) (*JWT, error) {
 	j, options, err := parseOptions(spec)
 	if j == nil {
+		if err == nil && strings.Contains(spec, "-key=") {
+			slog.Warn("the key files of --auth-token have no effect, because its type is not jwt", "auth-token", spec)
+		}
 		return nil, err
+	}
+	for option := range options {
+		if !slices.Contains([]string{"sign-method", "ttl", "priv-key", "pub-key"}, option) {
+			slog.Warn("an unknown option of --auth-token has no effect", "option", option)
+		}
 	}
 	return j, j.readKeys(options["priv-key"], options["pub-key"])
 }
@@ -87,12 +98,13 @@ func (j *JWT) readKeys(private, public string) error {
 		if len(privateFile.Raw) == 0 {
 			return errors.New("priv-key must name the file that contains the shared key")
 		}
+		trust.Warn(slog.Default(), public, errors.New("a signing method with a shared key does not use pub-key"))
 		j.signs = privateFile.Raw
 		j.knows = privateFile.Raw
 		return nil
 	}
 	if len(privateFile.Raw) > 0 {
-		j.signs, err = parsePrivate(j.method, []byte(privateFile.Text))
+		j.signs, err = parsePrivate(j.method, keyPEM(private, privateFile))
 		if err != nil {
 			return fmt.Errorf("priv-key=%s: %w", private, err)
 		}
@@ -101,7 +113,7 @@ func (j *JWT) readKeys(private, public string) error {
 	if len(publicFile.Raw) == 0 {
 		return nil
 	}
-	known, err := parsePublic(j.method, []byte(publicFile.Text))
+	known, err := parsePublic(j.method, keyPEM(public, publicFile))
 	if err != nil {
 		return fmt.Errorf("pub-key=%s: %w", public, err)
 	}
@@ -120,8 +132,20 @@ func readKey(option, path string) (settings.Secret, error) {
 	file, err := settings.ReadSecret(path)
 	if err != nil {
 		err = fmt.Errorf("%s=%s: %w", option, path, err)
+	} else if len(file.Raw) == 0 {
+		trust.Warn(slog.Default(), path, errors.New("the file is empty"))
 	}
 	return file, err
+}
+
+// keyPEM returns a key file in the form that the parsers accept, and logs the parts that they do not use.
+func keyPEM(path string, file settings.Secret) []byte {
+	text, err := trust.PEM(file.Raw, "KEY")
+	if strings.Count(string(text), "-----BEGIN") > 1 {
+		err = errors.New("only the first key or certificate of the file is used for JWTs")
+	}
+	trust.Warn(slog.Default(), path, err)
+	return text
 }
 
 func parsePrivate(m jwt.SigningMethod, b []byte) (any, error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 
@@ -94,6 +95,9 @@ func (l *Listeners) open(c ListenConfig) (err error) {
 		}
 		hosts = append(hosts, opened...)
 	}
+	if !slices.ContainsFunc(l.all, func(e *endpoint) bool { return e.secure }) {
+		trust.WarnUnused(c.Log, *c.TLS, "no client address uses TLS, which needs --cert-file and an https URL")
+	}
 	l.removeCertificate, err = c.MakeCertificate(hosts)
 	if err != nil {
 		return err
@@ -133,7 +137,7 @@ func (l *Listeners) openGroup(c ListenConfig, addrs []string, like endpoint) (ho
 		e.secure, e.plain = e.secure || secure, e.plain || !secure
 		switch {
 		case secure || e.routes == metricsRoutes:
-		case c.TLS.ClientCertAuth || c.TLS.TrustedCAFile != "":
+		case c.TLS.ClientCertAuth || c.TLS.TrustedCAFile != "" || len(c.TLS.AllowedCNs)+len(c.TLS.AllowedHostnames) > 0:
 			c.Log.Warn("client certificates are not checked on this address because it does not use TLS; use an https URL", "addr", s)
 		case !daemon.OnlyHere(e.Addr()):
 			c.Log.Warn("listening on a non-loopback address without TLS; set --cert-file and --key-file", "addr", e.Addr().String())
@@ -188,13 +192,11 @@ func (l *Listeners) ClientConns() (n int64) {
 func (e *endpoint) createPort(t *transport.TLSInfo, unfinished *flow.Unfinished, log *slog.Logger) (err error) {
 	config := listener.Config{Plain: e.plain, Log: log}
 	if e.secure {
-		config.TLS, err = t.ServerConfig()
+		config.TLS, config.CAs, err = trust.ServerConfig(*t, log)
 		if err != nil {
 			return fmt.Errorf("load the client TLS files: %w", err)
 		}
-		t.ConfigureCRLVerification(config.TLS)
 		trust.Track(*t)
-		config.CAs = trust.NewCAs(t.TrustedCAFile, log)
 	}
 	e.port = listener.New(unfinished.Listener(e.Listener), config)
 	if !e.grpc {

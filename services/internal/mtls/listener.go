@@ -36,15 +36,14 @@ type tlsListener struct {
 
 // NewListener wraps lis with TLS. A gRPC server must serve it with Credentials.
 func NewListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (net.Listener, error) {
-	config, err := info.ServerConfig()
+	config, cas, err := trust.ServerConfig(*info, log)
 	if err != nil {
 		return nil, err
 	}
-	info.ConfigureCRLVerification(config)
 	trust.Track(*info)
 	ctx, cancel := context.WithCancel(context.Background())
 	return &tlsListener{
-		Listener: lis, config: config, cas: trust.NewCAs(info.TrustedCAFile, log),
+		Listener: lis, config: config, cas: cas,
 		verifySAN: !info.SkipClientSANVerify, log: log, ctx: ctx, cancel: cancel,
 	}, nil
 }
