@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -51,7 +52,7 @@ func logInspect() *cobra.Command {
 				fmt.Fprintf(w, "%s\t%v\n", line.name, line.value)
 			}
 			for _, m := range st.Members {
-				fmt.Fprintf(w, "member %x\t%s %v learner=%t started=%t\n", m.Id, m.Name, m.PeerUrls, m.Learner, m.Log != 0)
+				fmt.Fprintf(w, "member %x\t%s %v learner=%t started=%t\n", m.Id, m.Name, keytext.HidePasswords(fmt.Sprint(m.PeerUrls)), m.Learner, m.Log != 0)
 			}
 			for _, id := range st.Removed {
 				fmt.Fprintf(w, "removed\t%x\n", id)

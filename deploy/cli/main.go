@@ -45,6 +45,7 @@ func Main() {
 		os.Exit(0)
 	}
 	root.SetArgs(args)
+	os.Args = keytext.HideArguments(os.Args) // /debug/vars and /debug/pprof/cmdline serve os.Args to everyone
 	cmd, err := root.ExecuteC()
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
 		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, err).Error()))

@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -117,7 +118,7 @@ func rejectMemberArguments(cmd *cobra.Command, args []string) error {
 // Warnings go to standard error.
 func printMemberConfig(cmd *cobra.Command, flags *etcdflags.Flags, c etcdflags.Config, own allinone.Options) error {
 	for _, warning := range c.Warnings {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", keytext.HidePasswords(warning))
 	}
 	if err := flags.Print(cmd.OutOrStdout()); err != nil {
 		return err

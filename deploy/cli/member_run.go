@@ -25,6 +25,7 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/trace"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -159,7 +160,8 @@ func openAndRun(ctx context.Context, c etcdflags.Config, own allinone.Options, l
 func logReady(log *slog.Logger, urls []string) {
 	log.Info(readyMessage, "endpoints", strings.Join(urls, ","))
 	for _, url := range urls {
-		if scheme, address, _ := strings.Cut(url, "://"); scheme == "https" || scheme == "unixs" {
+		scheme, address, _ := strings.Cut(keytext.HidePasswords(url), "://")
+		if scheme == "https" || scheme == "unixs" {
 			log.Info("serving client traffic securely", "address", address)
 		} else {
 			log.Info("serving client traffic insecurely; this is strongly discouraged!", "address", address)

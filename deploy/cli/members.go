@@ -22,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // probeMax bounds the look at an address.
@@ -121,7 +122,8 @@ func (t *memberTool) list(cmd *cobra.Command) error {
 		case m.Name == "":
 			role = "unstarted"
 		}
-		fmt.Fprintf(w, "%x\t%s\t%s\t%s\t%s\n", m.ID, m.Name, role, strings.Join(m.PeerURLs, ","), strings.Join(m.ClientURLs, ","))
+		urls := keytext.HidePasswords(strings.Join(m.PeerURLs, ",") + "\t" + strings.Join(m.ClientURLs, ","))
+		fmt.Fprintf(w, "%x\t%s\t%s\t%s\n", m.ID, m.Name, role, urls)
 	}
 	return w.Flush()
 }

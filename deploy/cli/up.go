@@ -27,6 +27,7 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -318,8 +319,9 @@ func unlessStopped(ctx context.Context, err error) error {
 // printBanner prints that the cluster is ready, and its endpoints.
 func printBanner(out io.Writer, hosts []string) {
 	fmt.Fprintln(out, readyMessage)
-	fmt.Fprintf(out, "  endpoints  %s\n", strings.Join(hosts, ","))
-	fmt.Fprintf(out, "  try        ETCDCTL_API=3 etcdctl --endpoints=%s endpoint status -w table\n", strings.Join(hosts, ","))
+	endpoints := keytext.HidePasswords(strings.Join(hosts, ","))
+	fmt.Fprintf(out, "  endpoints  %s\n", endpoints)
+	fmt.Fprintf(out, "  try        ETCDCTL_API=3 etcdctl --endpoints=%s endpoint status -w table\n", endpoints)
 }
 
 // clientHosts is addrs as a client on this machine writes them.

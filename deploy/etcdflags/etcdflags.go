@@ -15,7 +15,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -24,6 +23,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/services/trace"
 )
@@ -151,11 +151,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 
 // describe returns a flag with its value for the log, without secrets.
 func describe(set *pflag.Flag) string {
-	v := set.Value.String()
-	if v != "" && slices.Contains([]string{"discovery", "discovery-password", "discovery-token"}, set.Name) {
-		v = "(hidden)"
-	}
-	return "--" + set.Name + "=" + v
+	return "--" + set.Name + "=" + keytext.HideSetting(set.Name, set.Value.String())
 }
 
 func (c *Config) warn(format string, args ...any) {

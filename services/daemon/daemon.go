@@ -147,8 +147,10 @@ SIGHUP reloads the log level from that file.`,
 	return cmd
 }
 
-// Main runs a command as a process and exits.
+// Main runs a command, and exits if it fails. Once the flags are parsed, it removes their secrets from os.Args, which
+// /debug/vars and /debug/pprof/cmdline serve to everyone.
 func Main(cmd *cobra.Command) {
+	cobra.OnInitialize(func() { os.Args = keytext.HideArguments(os.Args) })
 	if err := cmd.Execute(); err != nil {
 		if _, logged := errors.AsType[LoggedError](err); !logged {
 			fmt.Fprintf(os.Stderr, "%s: %s\n", cmd.Name(), keytext.HidePasswords(err.Error()))

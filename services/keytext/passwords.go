@@ -2,6 +2,7 @@ package keytext
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -12,8 +13,41 @@ const hidden = "xxxxx"
 // or the "://" of another URL, so it stays within one element of a list and one field of a log record.
 var urlPassword = regexp.MustCompile(`(://[^\s"/:]*:)(?:[^\s":]|:+[^\s"/:])*:*@`)
 
-// HidePasswords replaces the password of every URL in a text, such as a log record or an error message.
+// privateKey matches a PEM key, which a user may give in place of its path.
+var privateKey = regexp.MustCompile(`PRIVATE KEY-----[^"]*?-----END [A-Z ]*PRIVATE KEY`)
+
+// credentials matches what precedes the host in each URL of a list. NATS takes a token there, and needs no scheme.
+var credentials = regexp.MustCompile(`([a-z]+://)?[^,]*@`)
+
+// HideSetting returns the value of a server's flag without its secrets.
+func HideSetting(flag, value string) string {
+	switch {
+	case value != "" && slices.Contains([]string{"discovery", "discovery-password", "discovery-token", "discovery-user"}, flag):
+		return "(hidden)"
+	case flag == "nats":
+		return credentials.ReplaceAllString(HidePasswords(value), "${1}"+hidden+"@")
+	}
+	return HidePasswords(value)
+}
+
+// HideArguments returns a copy of a server's command line without its secrets.
+func HideArguments(args []string) []string {
+	shown := slices.Clone(args)
+	for i := 1; i < len(args); i++ {
+		flag, value, joined := strings.Cut(args[i], "=")
+		if joined && strings.HasPrefix(flag, "-") {
+			shown[i] = flag + "=" + HideSetting(strings.TrimLeft(flag, "-"), value)
+		}
+		shown[i] = HideSetting(strings.TrimLeft(args[i-1], "-"), shown[i])
+	}
+	return shown
+}
+
+// HidePasswords replaces every URL's password and every PEM key in a text, such as a log record or an error message.
 func HidePasswords(text string) string {
+	if strings.Contains(text, "PRIVATE KEY") {
+		text = privateKey.ReplaceAllString(text, "PRIVATE KEY "+hidden)
+	}
 	if !strings.Contains(text, "@") {
 		return text
 	}
