@@ -28,14 +28,15 @@ const (
 
 // entry is one line of the log. Fields of requests are copied one by one, so that no value or password can get in.
 type entry struct {
-	Time     time.Time `json:"time"`
-	Gateway  string    `json:"gateway"`
-	Client   string    `json:"client"`
-	User     string    `json:"user"`
-	Method   string    `json:"method"`
-	Result   string    `json:"result"`
-	Error    string    `json:"error,omitempty"`
-	Revision int64     `json:"revision,omitempty"`
+	Time        time.Time `json:"time"`
+	Gateway     string    `json:"gateway"`
+	Client      string    `json:"client"`
+	User        string    `json:"user"`
+	Certificate string    `json:"certificate,omitempty"`
+	Method      string    `json:"method"`
+	Result      string    `json:"result"`
+	Error       string    `json:"error,omitempty"`
+	Revision    int64     `json:"revision,omitempty"`
 
 	Keys        []keys `json:"keys,omitempty"`
 	OmittedKeys int    `json:"omitted_keys,omitempty"`
@@ -72,6 +73,7 @@ func describe(r *request.Record) (entry, bool) {
 		return e, false
 	}
 	e.Time, e.Client, e.User, e.Method = time.Now().UTC(), r.Client, text(r.User()), path.Base(r.Method)
+	e.Certificate = text(r.Certificate)
 	e.Error = text(status.Convert(r.Err).Message())
 	return e, true
 }

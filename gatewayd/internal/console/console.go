@@ -27,6 +27,7 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
@@ -107,13 +108,14 @@ func answer[A any](ask func(context.Context, *http.Request) (A, error)) http.Han
 	return answerWithin(askMax, ask)
 }
 
-// answerWithin returns a handler that responds with the result of ask as JSON. The context carries the caller's token.
-// It also names a version of clientv3, so that a gateway without a quorum refuses the call and the page can say why.
+// answerWithin returns a handler that responds with the result of ask as JSON. The context carries the caller's token
+// and certificate name. It also names a version of clientv3, so that a gateway without a quorum refuses the call
+// and the page can say why.
 func answerWithin[A any](timeout time.Duration, ask func(context.Context, *http.Request) (A, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(caller(r), timeout)
 		defer cancel()
-		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion)
+		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion, request.CertificateKey, request.Certificate(ctx))
 		a, err := ask(ctx, r)
 		if err != nil {
 			refuse(w, err)

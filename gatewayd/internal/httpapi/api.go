@@ -10,6 +10,7 @@ import (
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,11 +22,15 @@ import (
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 )
 
 // newAPI returns a handler that turns JSON requests, streams and WebSockets into calls on conn.
 func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.Handler, error) {
-	mux := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: bounded{
+	certificate := runtime.WithMetadata(func(ctx context.Context, _ *http.Request) metadata.MD {
+		return metadata.Pairs(request.CertificateKey, request.Certificate(ctx))
+	})
+	mux := runtime.NewServeMux(certificate, runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: bounded{
 		Marshaler: &sharedEvents{Marshaler: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},

@@ -18,6 +18,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 )
 
 // Deps of the services.
@@ -42,8 +44,8 @@ func (d *Deps) client(ctx context.Context) (*clientv3.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := caller{d.Conn, md}
-	// Who gives up waiting is taken out of the queue under the client's context, after the call's has ended.
+	conn := caller{d.Conn, metadata.Join(md, metadata.Pairs(request.CertificateKey, request.Certificate(ctx)))}
+	// The client's context outlives the call, because it removes a canceled waiter from the queue.
 	c := clientv3.NewCtxClient(context.WithoutCancel(ctx))
 	c.KV = clientv3.NewKVFromKVClient(etcdserverpb.NewKVClient(conn), c)
 	c.Lease = clientv3.NewLeaseFromLeaseClient(etcdserverpb.NewLeaseClient(conn), c, time.Second)
