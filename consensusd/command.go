@@ -8,7 +8,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/socket"
 )
 
 // Command returns the daemon's command line without --restore-from.
@@ -17,14 +19,19 @@ func Command() *cobra.Command { return CommandWithBackup(nil) }
 // CommandWithBackup returns the daemon's command line. open parses the value of --restore-from, and does no I/O.
 func CommandWithBackup(open func(url string) (Backup, error)) *cobra.Command {
 	cfg := &commandConfig{Config: DefaultConfig(), open: open}
-	return daemon.Command("consensusd", "Run the consensus daemon (Raft log and membership)", cfg, func(env daemon.Env) (daemon.Service, error) {
+	var cmd *cobra.Command
+	cmd = daemon.Command("consensusd", "Run the consensus daemon (Raft log and membership)", cfg, func(env daemon.Env) (daemon.Service, error) {
 		backup, err := cfg.backup()
 		if err != nil {
 			return nil, err
 		}
 		c, err := New(cfg.Config, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, Backup: backup})
+		if err == nil && cmd.Flag("tls-ca").Value.String() == "" && !socket.IsLocal(cmd.Flag("listen").Value.String()) {
+			c.clientSettings[consensus.OpenPeerPort] = "--tls-cert, --tls-key and --tls-ca on all daemons"
+		}
 		return standalone{c}, err
 	})
+	return cmd
 }
 
 // commandConfig adds --restore-from to Config.

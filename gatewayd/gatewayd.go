@@ -16,7 +16,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/audit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
-	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/metrics"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
@@ -198,7 +197,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	selector.Gateway.Settings = inherit.Abbreviate(c.settings())
+	selector.Gateway.Settings = c.registeredSettings()
 	stages, ready, err := wire(c, g.deps, g.directory, g.listeners, selector, id, logs)
 	if err != nil {
 		return err

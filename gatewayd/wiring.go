@@ -116,7 +116,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	metrics.Sources{
 		Directory: directory, Edge: edge, Proposals: b.proposals, Indexer: b.indexer, Codec: front.codec, Feed: changes, Cache: s.cache,
 		Renewer: b.renewer, ReachesQuorum: s.health.ReachesQuorum, AuthRevision: s.auth.Revision, Outages: s.overview.Outages,
-		StalenessMax: c.StalenessMax, Version: Version, StorageVersion: StorageVersion,
+		Gateways: s.fleet.Registered, StalenessMax: c.StalenessMax, Version: Version, StorageVersion: StorageVersion,
 	}.Register(d.Metrics)
 	exchange := wireExchange(c, d, s, edge, binding, changes)
 	return []daemon.Stage{
@@ -159,7 +159,15 @@ func wireExchange(c Config, d Deps, s services, edge *rpc.Edge, binding *identit
 		}
 		return state
 	}
+	var publishedFiles string
 	follow := func(ctx context.Context, round fleet.Round) {
+		files := fileVersion(c.TLS.TrustedCAFile) + fileVersion(c.TLS.CRLFile)
+		if files != publishedFiles {
+			publishedFiles = files
+			binding.Publish(c.registeredSettings())
+			differences.Self = binding.Row()
+		}
+		s.overview.LogOpenPeerPort(binding.Member(), d.Log)
 		binding.Offer(round.Registered)
 		s.authTerms.SetGateways(round.Registered)
 		differences.Compare(s.fleet.Directory.View(), round.Registered)

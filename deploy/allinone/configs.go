@@ -1,10 +1,14 @@
 package allinone
 
 import (
+	"slices"
+
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/consensus"
+	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -17,7 +21,17 @@ func (m *member) config() assembly.Config {
 	c.Lease.AutoCompactionMode, c.Lease.AutoCompactionRetention = m.Compaction, m.Retention
 	m.configureGateway(c.Gateway)
 	c.Flags = m.Flags
+	if slices.ContainsFunc(m.ListenPeer, m.admitsAnyPeer) {
+		c.Settings = map[string]string{consensus.OpenPeerPort: "https in --listen-peer-urls with --peer-cert-file, --peer-trusted-ca-file and --peer-client-cert-auth"}
+	}
 	return c
+}
+
+// admitsAnyPeer reports whether other machines can use a peer address without a certificate. Without a key pair,
+// --peer-auto-tls applies, which verifies nobody.
+func (m *member) admitsAnyPeer(addr string) bool {
+	info := m.PeerListenerTLS(addr)
+	return !socket.IsLocal(addr) && (info == nil || info.Empty() || (!info.ClientCertAuth && info.TrustedCAFile == ""))
 }
 
 func (m *member) configureConsensus(cc *consensusd.Config) {

@@ -104,3 +104,14 @@ func TestJudgements(t *testing.T) {
 		}
 	}
 }
+
+func TestWeakerGuardIsAWarningInDoctorAndStatus(t *testing.T) {
+	c := &gatewaypb.Cluster{Gateways: []*gatewaypb.Gateway{{Name: "g", Weaknesses: []string{"--cors"}}}}
+	found := judgeGateways(c)
+	if len(found) != 1 || found[0].Wrong || !found[0].Warning || found[0].Check != "guards of g" || found[0].Result != "--cors" {
+		t.Errorf("the findings are %+v", found)
+	}
+	if !slices.Equal(notices(c), []string{"WARNING gateway g: --cors"}) {
+		t.Errorf("the notices are %q", notices(c))
+	}
+}

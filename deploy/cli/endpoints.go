@@ -156,7 +156,7 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	return all
 }
 
-// judgeGateways reports the outages of gateways, NATS and the lessors, and the settings in which gateways differ from the members.
+// judgeGateways reports the outages of gateways, NATS and the lessors, and each gateway's differing settings and weaker guards.
 func judgeGateways(c *gatewaypb.Cluster) (all []finding) {
 	remedies := map[string]string{
 		"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
@@ -169,6 +169,9 @@ func judgeGateways(c *gatewaypb.Cluster) (all []finding) {
 	for _, g := range c.Gateways {
 		for _, d := range g.Differences {
 			all = append(all, finding{Check: "settings of " + g.Name, Wrong: true, Result: d, Remedy: "give the gateway and all members the same setting"})
+		}
+		for _, w := range g.Weaknesses {
+			all = append(all, finding{Check: "guards of " + g.Name, Warning: true, Result: w, Remedy: "use the stricter setting, unless the difference is intended"})
 		}
 	}
 	return all

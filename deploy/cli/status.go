@@ -136,7 +136,7 @@ func notices(c *gatewaypb.Cluster) (all []string) {
 		all = append(all, "DOWN "+o.Process+" "+o.Name+" "+o.Detail)
 	}
 	for _, g := range c.Gateways {
-		for _, d := range g.Differences {
+		for _, d := range slices.Concat(g.Differences, g.Weaknesses) {
 			all = append(all, "WARNING gateway "+g.Name+": "+d)
 		}
 	}

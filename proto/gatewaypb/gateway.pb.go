@@ -550,7 +550,9 @@ type Gateway struct {
 	// Load is absent if the gateway has not reported it.
 	Load *GatewayLoad `protobuf:"bytes,5,opt,name=load,proto3" json:"load,omitempty"`
 	// Differences has one sentence for each setting that clients can notice, and in which the gateway differs from the members.
-	Differences   []string `protobuf:"bytes,6,rep,name=differences,proto3" json:"differences,omitempty"`
+	Differences []string `protobuf:"bytes,6,rep,name=differences,proto3" json:"differences,omitempty"`
+	// Weaknesses has one sentence for each flag that protects the client port less than at another gateway.
+	Weaknesses    []string `protobuf:"bytes,7,rep,name=weaknesses,proto3" json:"weaknesses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -627,6 +629,13 @@ func (x *Gateway) GetDifferences() []string {
 	return nil
 }
 
+func (x *Gateway) GetWeaknesses() []string {
+	if x != nil {
+		return x.Weaknesses
+	}
+	return nil
+}
+
 var File_gatewaypb_gateway_proto protoreflect.FileDescriptor
 
 const file_gatewaypb_gateway_proto_rawDesc = "" +
@@ -686,7 +695,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\fraft_running\x18\x17 \x01(\bR\vraftRunning\x12\x1b\n" +
 	"\tlast_seen\x18\x18 \x01(\x03R\blastSeen\x12%\n" +
 	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\x12\x18\n" +
-	"\awarning\x18\x1a \x01(\tR\awarning\"\xc9\x01\n" +
+	"\awarning\x18\x1a \x01(\tR\awarning\"\xe9\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +
@@ -694,7 +703,10 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"clientUrls\x12\x1a\n" +
 	"\bwatchers\x18\x04 \x01(\x03R\bwatchers\x123\n" +
 	"\x04load\x18\x05 \x01(\v2\x1f.quartet.gateway.v1.GatewayLoadR\x04load\x12 \n" +
-	"\vdifferences\x18\x06 \x03(\tR\vdifferences2N\n" +
+	"\vdifferences\x18\x06 \x03(\tR\vdifferences\x12\x1e\n" +
+	"\n" +
+	"weaknesses\x18\a \x03(\tR\n" +
+	"weaknesses2N\n" +
 	"\bOverview\x12B\n" +
 	"\x03Get\x12\x1e.quartet.gateway.v1.GetRequest\x1a\x1b.quartet.gateway.v1.ClusterB/Z-github.com/quartet-kv/quartet/proto/gatewaypbb\x06proto3"
 

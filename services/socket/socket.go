@@ -48,3 +48,9 @@ func split(addr string) (network, address string) {
 	}
 	return "tcp", addr
 }
+
+// IsLocal reports whether only this machine reaches a listener on host:port or unix:path. It resolves no names.
+func IsLocal(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr) // a malformed address has no host
+	return strings.HasPrefix(addr, "unix:") || strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+}

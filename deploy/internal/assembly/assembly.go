@@ -5,6 +5,7 @@ package assembly
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"path/filepath"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -31,6 +32,8 @@ type Config struct {
 	Gateway *gatewayd.Config
 	// Flags holds arguments by the daemon's name. Open applies them to the other fields.
 	Flags map[string][]string
+	// Settings are published in the member's status, beside those of Gateway.
+	Settings map[string]string
 }
 
 // DefaultConfig returns the defaults of a member with a data directory. The caller must set the name and the
@@ -135,7 +138,9 @@ func Open(c Config, d Deps) (*Member, error) {
 	if err != nil {
 		return m, err
 	}
-	consensus.PublishSettings(m.Gateway.Settings())
+	settings := m.Gateway.Settings()
+	maps.Copy(settings, c.Settings)
+	consensus.PublishSettings(settings)
 	return m, nil
 }
 

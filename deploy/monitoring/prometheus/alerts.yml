@@ -34,6 +34,14 @@ groups:
         annotations:
           summary: "{{ $labels.process }} {{ $labels.name }} is down or cut off"
           action: Restart the process, or check its network. quartet status has the details.
+      - alert: QuartetWeakerGuard
+        # The delay lets a rolling change of a flag or a file finish.
+        expr: group by (name, flag) (quartet_gatewayd_weaker_guard)
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Gateway {{ $labels.name }} has a weaker {{ $labels.flag }} than other endpoints"
+          action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
       - alert: QuartetNoGateway
         expr: max_over_time(up{job="gatewayd"}[1h]) == 1 unless on (job) up == 1
         for: 1m

@@ -76,6 +76,21 @@ tests:
             exp_annotations:
               summary: Gateway small needs a store for 10% of its serializable reads, which would fail in an outage despite --max-staleness
               action: Raise --cache-bytes or the gateway's memory budget, and check that --cache-prefixes covers the keys that clients read.
+  - name: two members report a gateway without a revocation list, until it gets one
+    interval: 1m
+    input_series:
+      - {series: 'quartet_gatewayd_weaker_guard{instance="a", name="g", flag="--client-crl-file"}', values: '1x14 stale'}
+      - {series: 'quartet_gatewayd_weaker_guard{instance="b", name="g", flag="--client-crl-file"}', values: '1x14 stale'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuartetWeakerGuard}
+      - eval_time: 11m
+        alertname: QuartetWeakerGuard
+        exp_alerts:
+          - exp_labels: {severity: ticket, name: g, flag: --client-crl-file}
+            exp_annotations:
+              summary: Gateway g has a weaker --client-crl-file than other endpoints
+              action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
+      - {eval_time: 16m, alertname: QuartetWeakerGuard}
   - name: two of three compact members are down
     interval: 10s
     input_series:

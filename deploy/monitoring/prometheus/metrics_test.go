@@ -36,14 +36,14 @@ func TestAlertsAndDashboardsAskForWhatIsThere(t *testing.T) {
 }
 
 // checkExpressions checks that the alerts and dashboards use only the given sample names. A healthy cluster has no
-// outage, one without TLS has no certificate, and only a gateway in its own process has a cache.
+// outage or weaker guard, one without TLS has no certificate, and only a gateway in its own process has a cache.
 func checkExpressions(t *testing.T, kind harness.Kind, there map[string]bool) {
 	asked := 0
 	for from, expr := range expressions(t) {
 		for _, name := range names(expr) {
 			asked++
 			optional := name == "quartet_gatewayd_outage" || name == "quartet_certificate_expiry_timestamp_seconds" ||
-				(kind != harness.Split && cacheMetric.MatchString(name))
+				name == "quartet_gatewayd_weaker_guard" || (kind != harness.Split && cacheMetric.MatchString(name))
 			if !there[name] && !optional {
 				t.Errorf("%s asks for %s, which nothing has", from, name)
 			}

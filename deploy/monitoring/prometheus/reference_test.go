@@ -28,6 +28,7 @@ import (
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/services/trust"
@@ -226,10 +227,15 @@ func runDaemons(t *testing.T) map[string]*recorder {
 	gc.ClientListen, gc.Consensus, gc.ExtensiveMetrics, gc.CacheBytes = []string{"127.0.0.1:0"}, []string{addr}, true, 16<<20
 	g, err := gatewayd.New(gc, gatewayd.Deps{Log: log, Metrics: registry("gatewayd"), Dialer: fabric})
 	must(err)
+	// quartet_gatewayd_weaker_guard has series only if the gateways differ.
+	gc.Name = "weaker"
+	gc.Profiles = true
+	weaker, err := gatewayd.New(gc, gatewayd.Deps{Dialer: fabric})
+	must(err)
 
 	server := fabric.Server(addr)
 	var stages []daemon.Stage
-	for _, d := range []daemon.Service{c, s, l, g} {
+	for _, d := range []daemon.Service{c, s, l, weaker, g} {
 		d.Register(server)
 		stages = append(stages, daemon.Stage{d.Run})
 	}
@@ -252,5 +258,14 @@ func runDaemons(t *testing.T) map[string]*recorder {
 	// quartet_gatewayd_outage has series only during an outage.
 	_, err = storepb.NewHandoverClient(server.Conn()).Report(ctx, &storepb.GatewayState{Name: "other", Separate: true, UnreachableNats: "nats:4222"})
 	must(err)
-	return registries
+	for {
+		families, err := registries["gatewayd"].Gather()
+		must(err)
+		for _, family := range families {
+			if family.GetName() == "quartet_gatewayd_weaker_guard" {
+				return registries
+			}
+		}
+		must(clock.Sleep(ctx, 50*time.Millisecond))
+	}
 }

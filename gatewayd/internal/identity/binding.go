@@ -1,9 +1,12 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
@@ -21,7 +24,9 @@ type Binding struct {
 	reader   *store.Reader
 	election time.Duration
 	offered  chan []*logpb.Gateway
-	// rebound holds a token after the member has changed. The Registration consumes it.
+	// settings, unless nil, replaces the settings of the selector.
+	settings atomic.Pointer[map[string]string]
+	// rebound holds a token after the member or the settings have changed. The Registration consumes it.
 	rebound chan struct{}
 }
 
@@ -43,7 +48,7 @@ func (b *Binding) Row() *logpb.Gateway {
 	}
 	return &logpb.Gateway{
 		Name: g.Name, Member: member, ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
-		Settings: g.Settings,
+		Settings: *cmp.Or(b.settings.Load(), &g.Settings),
 	}
 }
 
@@ -108,6 +113,19 @@ func (b *Binding) rebalance(registered []*logpb.Gateway) {
 func (b *Binding) bind(id rpc.Identity) {
 	b.edge.Bind(id)
 	b.reader.Prefer(id.MemberID)
+	b.registerAgain()
+}
+
+// Publish replaces the settings in the gateway's registration.
+func (b *Binding) Publish(settings map[string]string) {
+	if !maps.Equal(settings, b.Row().Settings) {
+		b.settings.Store(&settings)
+		b.registerAgain()
+	}
+}
+
+// registerAgain requests a registration under a new lease, by which the other gateways notice the change.
+func (b *Binding) registerAgain() {
 	select {
 	case b.rebound <- struct{}{}:
 	default:

@@ -14,6 +14,11 @@
 //
 // Each gateway publishes its effective settings in its registration, so that any gateway can report the differences of
 // all. The reference is the last status of each member. A setting that no member has is compared between the gateways.
+//
+// # Guards
+//
+// A guard is a setting that protects a client port. Each gateway, also inside a member, registers the set of what each
+// guard admits. A guard is weaker if it admits something that another gateway refuses. Release 0.6.0 registers no guards.
 package inherit
 
 import (

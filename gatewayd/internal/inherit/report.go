@@ -2,6 +2,7 @@ package inherit
 
 import (
 	"log/slog"
+	"maps"
 	"slices"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -19,8 +20,8 @@ type Reporter struct {
 	registered []*logpb.Gateway
 }
 
-// Compare logs each difference once when it appears, and logs when the last one is gone. registered is nil if the
-// gateways are unknown.
+// Compare logs each difference and weaker guard once when it appears, and logs when the last one is gone.
+// registered is nil if the gateways are unknown.
 func (r *Reporter) Compare(view cluster.View, registered []*logpb.Gateway) {
 	if registered != nil {
 		r.registered = registered
@@ -30,6 +31,12 @@ func (r *Reporter) Compare(view cluster.View, registered []*logpb.Gateway) {
 		if !slices.Contains(r.logged, difference) {
 			r.Log.Warn("a setting differs within the cluster; clients may get different results from different endpoints", "difference", difference)
 		}
+	}
+	for _, weakness := range slices.Sorted(maps.Values(Weaknesses(r.Self, r.registered))) {
+		if !slices.Contains(r.logged, weakness) {
+			r.Log.Warn("this gateway has a weaker guard than other endpoints; it keeps serving", "name", r.Self.Name, "difference", weakness)
+		}
+		now = append(now, weakness)
 	}
 	if len(r.logged) > 0 && len(now) == 0 {
 		r.Log.Info("the settings of this gateway no longer differ from the cluster's")

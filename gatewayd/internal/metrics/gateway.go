@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/consensus"
 )
@@ -31,6 +32,7 @@ type Sources struct {
 	ReachesQuorum func() bool
 	AuthRevision  func() uint64
 	Outages       func(context.Context) []*gatewaypb.Outage
+	Gateways      func() []*logpb.Gateway
 	StalenessMax  time.Duration
 	// Version and StorageVersion are the etcd versions that clients see.
 	Version, StorageVersion string

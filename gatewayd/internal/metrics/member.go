@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
@@ -22,6 +23,9 @@ const MemberInfo = "quartet_gatewayd_member_info"
 // outage reports the processes whose failure Prometheus cannot see. NATS is no target, and a dead gateway drops
 // out of service discovery.
 const outage = "quartet_gatewayd_outage"
+
+// weakerGuard covers all gateways, because an added gateway may not be scraped.
+const weakerGuard = "quartet_gatewayd_weaker_guard"
 
 // scrapeMax limits the total time of the requests of a scrape.
 const scrapeMax = time.Second
@@ -46,6 +50,7 @@ var memberFamilies = func() map[string]memberFamily {
 	}
 	info(MemberInfo, "1 for each member of the cluster that the gateway knows.", "member_id", "member_name")
 	info(outage, "1 for each separate gateway that has stopped reporting within the last 10 minutes, and for NATS while it delivers no changes to a gateway.", "process", "name")
+	info(weakerGuard, "1 for each gateway and flag that protects its client port less than at another gateway.", "name", "flag")
 
 	gauge("server_is_leader", "1 if this member is the leader, otherwise 0.")
 	gauge("server_is_learner", "1 if this member is a learner, otherwise 0.")
@@ -140,6 +145,12 @@ func (m Sources) process(out memberSamples, member uint64) {
 	for _, peer := range view.Members {
 		out.send("network_known_peers", 1, self, strconv.FormatUint(peer.Id, 16))
 		out.send(MemberInfo, 1, strconv.FormatUint(peer.Id, 16), peer.Name)
+	}
+	gateways := m.Gateways()
+	for _, g := range gateways {
+		for flag := range inherit.Weaknesses(g, gateways) {
+			out.send(weakerGuard, 1, g.Name, "--"+flag)
+		}
 	}
 	out.send("server_id", 1, self)
 	out.send("server_version", 1, m.Version)

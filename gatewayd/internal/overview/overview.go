@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,9 +49,10 @@ type Server struct {
 	AwaitLessor func(context.Context) error
 	gatewaypb.UnimplementedOverviewServer
 
-	refreshes singleflight.Group
-	mu        sync.Mutex
-	latest    *gatewaypb.Cluster // immutable; nil before the first summary
+	loggedRisk string // of LogOpenPeerPort
+	refreshes  singleflight.Group
+	mu         sync.Mutex
+	latest     *gatewaypb.Cluster // immutable; nil before the first summary
 }
 
 // answers are what a member's daemons say; nil for one that does not.
@@ -99,6 +102,12 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)
 	}
+	for i, m := range summary.Members {
+		risk := s.peerPortRisk(all[i].ordered)
+		if risk != "" {
+			addWarning(m, risk)
+		}
+	}
 	for _, g := range summary.Gateways {
 		g.Load = load.Totals(g.Name, reports.Loads[g.Name])
 	}
@@ -142,6 +151,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	for _, g := range furthest.Gateways {
 		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: g.ClientUrls, Watchers: g.Watchers})
 		c.Gateways[len(c.Gateways)-1].Differences = inherit.Differences(view, g, furthest.Gateways)
+		c.Gateways[len(c.Gateways)-1].Weaknesses = slices.Sorted(maps.Values(inherit.Weaknesses(g, furthest.Gateways)))
 	}
 	for _, a := range furthest.Alarms {
 		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), cmp.Or(names[a.Member], hex(a.Member))))

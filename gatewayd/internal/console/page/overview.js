@@ -110,4 +110,4 @@ function cacheCells(cache) {
   return [percent(cache.hits, cache.hits + cache.misses), `${percent(cache.bytes, cache.capacity_bytes)} of ${size(cache.capacity_bytes)}`]
 }
 
-const differences = g => g.differences.map(d => el('p.notice.warn', el('strong', `${visible(g.name)}: `), visible(d)))
+const differences = g => g.differences.concat(g.weaknesses).map(d => el('p.notice.warn', el('strong', `${visible(g.name)}: `), visible(d)))

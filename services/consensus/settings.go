@@ -1,0 +1,5 @@
+package consensus
+
+// OpenPeerPort is a key in Status.ClientSettings. A member sets it if other machines can use its peer port without a
+// certificate. The value names the flags that protect the port.
+const OpenPeerPort = "open-peer-port"
