@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // finding is what one check of the doctor came to.
@@ -112,6 +113,11 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 }
 
 func writeFindings(to io.Writer, findings []finding, format string) error {
+	for i, f := range findings {
+		findings[i].Check = keytext.HidePasswords(f.Check)
+		findings[i].Result = keytext.HidePasswords(f.Result)
+		findings[i].Remedy = keytext.HidePasswords(f.Remedy)
+	}
 	if format == "json" {
 		return json.NewEncoder(to).Encode(findings)
 	}

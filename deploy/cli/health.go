@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"os"
 	"strings"
@@ -19,6 +20,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 const (
@@ -45,6 +48,9 @@ The exit status is 0 if the server is serving, and 1 otherwise.`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if files.Empty() || strings.HasPrefix(args[0], "http://") {
+				trust.WarnUnused(slog.Default(), files, "TLS needs --tls-cert and an address without http://")
+			}
 			check := func() error { return checkServer(cmd.Context(), args[0], files, timeout) }
 			if successFile == "" {
 				return checkWithin(wait, check)
@@ -101,7 +107,8 @@ func checkServer(ctx context.Context, addr string, files transport.TLSInfo, time
 	var secure *tls.Config
 	if !files.Empty() {
 		var err error
-		if secure, err = files.ClientConfig(); err != nil {
+		secure, _, err = trust.ClientConfig(files, slog.Default())
+		if err != nil {
 			return fmt.Errorf("--tls-cert=%s: %w", files.CertFile, err)
 		}
 	}

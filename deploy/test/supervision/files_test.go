@@ -130,6 +130,7 @@ func TestEveryFileFlagReadsOrNamesItsFile(t *testing.T) {
 			t.Errorf("%s:\n%s", c.line, output)
 		}
 	}
+	s.succeed("quartet health ADDR0" + roleFiles("gatewayd"))
 }
 
 func TestFileThatOtherSettingsDisableIsNamed(t *testing.T) {
@@ -151,6 +152,8 @@ func TestFileThatOtherSettingsDisableIsNamed(t *testing.T) {
 		{lonelyGateway + "--auth-token=simple,priv-key=peer.key", "peer.key", "not jwt"},
 		{lonelyGateway + "--auth-token=jwt,sign-method=HS256,priv-key=peer.key,pub-key=peer.crt", "peer.crt", "shared key"},
 		{lonelyGateway + "--auth-token=jwt,sign-method=ES256,privkey=peer.key,pub-key=peer.crt", "privkey", "unknown option"},
+		{"quartet health MOCK --tls-ca=ca.crt", "ca.crt", "needs --tls-cert"},
+		{"quartet balancer --listen-addr=ADDR4 --endpoints=MOCK --trusted-ca-file=ca.crt", "ca.crt", "only to --discovery-srv"},
 		{"quartet status http://MOCK " + toolFiles, "ca.crt", "user-root.key", "disables TLS"},
 		{"quartet migrate --data-dir=new --from-endpoints=http://MOCK " + toolFiles, "ca.crt", "disables TLS"},
 		{"quartet backup run --to=backup --endpoints=MOCK --insecure-skip-tls-verify " + toolFiles, "ca.crt", "accepts every server"},

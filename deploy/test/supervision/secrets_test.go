@@ -28,7 +28,7 @@ const (
 		"HTTP_PROXY=http://u:HUSHproxy@MOCK HTTPS_PROXY=http://u:HUSHproxy@MOCK OTEL_EXPORTER_OTLP_HEADERS=key=HUSHotel "
 	clientSide = " --log-level=debug --enable-pprof=true --console-listen=http://ADDR2 --audit-log-file=audit --bcrypt-cost=4 " +
 		"--warning-unary-request-duration=1ns --warning-apply-duration=1ns --listen-metrics-urls=http://ADDR3 " +
-		"--advertise-client-urls=http://ADDR0 "
+		"--advertise-client-urls=http://u:ADVERTISEDclient@ADDR0 "
 	memberSecrets = clientSide + "--heartbeat-interval=20 --election-timeout=200 --listen-client-urls=http://u:INURLlisten@ADDR0 " +
 		"--listen-peer-urls=http://u:INURLlisten@ADDR1 --initial-advertise-peer-urls=http://u:ADVERTISEDpeer@ADDR1 " +
 		"--initial-cluster=default=http://u:ADVERTISEDpeer@ADDR1 --data-dir=data --distributed-tracing-address=http://u:INURLtrace@MOCK " +
@@ -59,7 +59,7 @@ var deployments = map[string][]string{
 // failures are command lines that end with an error.
 var failures = []string{
 	"quartet status --endpoints=http://u:HUSHendpoint@ADDR0 --user=root:HUSHwrong",
-	"quartet doctor --endpoints=ADDR0 --user=root:HUSHwrong",
+	"quartet doctor --endpoints=http://u:HUSHendpoint@ADDR0 --user=root:HUSHwrong",
 	"QUARTET_USER=root:HUSHwrong quartet usage --endpoints=ADDR0",
 	"quartet migrate --data-dir=new --from-endpoints=http://u:HUSHendpoint@ADDR0 --user=root:HUSHwrong",
 	"quartet backup run --to=backup --endpoints=ADDR0 --user=root --password=HUSHwrong",
@@ -233,7 +233,7 @@ func (s *search) fetch(method, url, token string) string {
 func (s *search) checkReports() {
 	for _, user := range []string{"", "app:HUSHapp", "root:HUSHroot"} {
 		for _, report := range []string{"status", "status -w json", "doctor -w json", "top --once", "usage", "member list"} {
-			out, err := s.run("quartet " + report + " --endpoints=ADDR0 --user=" + user)
+			out, err := s.run("quartet " + report + " --endpoints=http://u:HUSHendpoint@ADDR0 --user=" + user)
 			s.check(report, out)
 			if err != nil && strings.HasPrefix(user, "root") && report == "usage" {
 				s.t.Errorf("the reports do not reach the cluster: %s", out)
@@ -257,6 +257,7 @@ func (s *search) checkFailures() {
 	key := s.read("server.key")
 	fail(secureMember+peerPair+"--cert-file=server.crt --key-file", key)
 	fail(lonelyGateway, "--auth-token=jwt,sign-method=ES256,priv-key="+key)
+	fail("quartet doctor ADDR0 --cert=server.crt --key", key)
 	fail("quartet status ADDR0 --cert=server.crt --key", key)
 	fail("quartet backup verify --from=backup --identity-file", s.read("age"))
 }

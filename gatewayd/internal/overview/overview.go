@@ -149,7 +149,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	c.Revision, c.CompactRevision, c.Keys = furthest.Revision, max(furthest.CompactRevision, 0), furthest.Keys
 	c.Leases = max(0, c.Leases-int64(len(furthest.Gateways))) // those that gateways are listed under
 	for _, g := range furthest.Gateways {
-		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: g.ClientUrls, Watchers: g.Watchers})
+		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: withoutPasswords(g.ClientUrls), Watchers: g.Watchers})
 		c.Gateways[len(c.Gateways)-1].Differences = inherit.Differences(view, g, furthest.Gateways)
 		c.Gateways[len(c.Gateways)-1].Weaknesses = slices.Sorted(maps.Values(inherit.Weaknesses(g, furthest.Gateways)))
 	}
@@ -167,13 +167,16 @@ func isFurther(a, b *storepb.Status) bool {
 	return a.Revision > b.Revision
 }
 
-func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
-	var urls []string
-	for _, url := range m.PeerUrls {
-		urls = append(urls, keytext.HidePassword(url))
+func withoutPasswords(urls []string) (shown []string) {
+	for _, url := range urls {
+		shown = append(shown, keytext.HidePassword(url))
 	}
+	return shown
+}
+
+func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 	return &gatewaypb.Member{
-		Id: hex(m.Id), Name: m.Name, PeerUrls: urls, Release: m.Release,
+		Id: hex(m.Id), Name: m.Name, PeerUrls: withoutPasswords(m.PeerUrls), Release: m.Release,
 		Term: a.ordered.GetTerm(), Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
