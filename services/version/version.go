@@ -18,7 +18,10 @@ import (
 var Release = "0.7.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
-var protocol, oldest = "4", "1"
+var (
+	protocol = "4"
+	oldest   = "1"
+)
 
 // CompactorTxn is the protocol version that added the command logpb.Command_COMPACTOR_TXN.
 const CompactorTxn = 2

@@ -39,7 +39,8 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth
 		ttl = g.JWT.ttl
 	}
 	var issued time.Time
-	if t, _ := parseSigned(s, s.Secret, token); t.renews {
+	t, _ := parseSigned(s, s.Secret, token)
+	if t.renews {
 		issued = time.Unix(t.expiry, 0).Add(-ttl)
 	} else if claims := peekClaims(token); claims.Renews {
 		issued = claims.ExpiresAt.Add(-ttl)

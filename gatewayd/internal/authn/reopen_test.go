@@ -39,7 +39,8 @@ func TestMayReopenPredictsTheNextAuthentication(t *testing.T) {
 		"a program's own new token":            {nil, "3.7", 0, 2 * ttl, 3, false, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g, s := New(Config{TokenTTL: ttl, JWT: c.jwt}, Deps{Edge: firstEpoch(), Stores: &tokenStores{}}), users(3)
+			g := New(Config{TokenTTL: ttl, JWT: c.jwt}, Deps{Edge: firstEpoch(), Stores: &tokenStores{}})
+			s := users(3)
 			s.Revision = 1
 			token, err := g.token(t.Context(), s, s.Users["alice"])
 			if err == nil && !c.first {

@@ -65,7 +65,9 @@ func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string,
 		return sign(s, u, now.Latest().Add(g.JWT.ttl), serial), nil // like a JWT, this token is never extended
 	}
 	token := sign(s, u, now.Earliest().Add(g.TokenTTL), serial)
-	if t, ok := parseSigned(s, s.Secret, token); ok && g.register(ctx, t.id, now) {
+	t, ok := parseSigned(s, s.Secret, token)
+	registered := ok && g.register(ctx, t.id, now)
+	if registered {
 		return token, nil
 	}
 	return sign(s, u, now.Latest().Add(g.TokenTTL), serial), nil // this token depends on its signed expiry
