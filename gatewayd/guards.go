@@ -1,11 +1,7 @@
 package gatewayd
 
-//lint:file-ignore SA1019 Only the deprecated parser reads revocation lists of version 1.
-
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"os"
 	"slices"
@@ -91,22 +87,16 @@ func readEntries(path string) (entries []string, ok bool) {
 	if fileVersion(path) == "" {
 		return nil, false
 	}
-	content, _ := os.ReadFile(path) // package trust reports broken files
-	text, _ := trust.PEM(content, "DER")
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		ca, err := x509.ParseCertificate(block.Bytes)
-		if err == nil {
-			entries = append(entries, string(ca.RawSubjectPublicKeyInfo))
-		}
-		list, err := x509.ParseDERCRL(block.Bytes)
-		if err == nil {
-			ok = true
-			for _, revoked := range list.TBSCertList.RevokedCertificates {
-				entries = append(entries, revoked.SerialNumber.String())
-			}
+	for _, ca := range trust.ReadCertificates(path) {
+		entries = append(entries, string(ca.RawSubjectPublicKeyInfo))
+	}
+	lists, _ := trust.ReadRevocations(path) // the listener reports a broken file
+	for _, list := range lists {
+		for _, revoked := range list.TBSCertList.RevokedCertificates {
+			entries = append(entries, revoked.SerialNumber.String())
 		}
 	}
-	return entries, ok || len(entries) > 0
+	return entries, len(lists)+len(entries) > 0
 }
 
 // fileVersion returns a text that changes with a regular file, and "" for any other path.

@@ -18,7 +18,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"go.etcd.io/etcd/client/pkg/v3/srv"
-	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/deploy/internal/balancer"
@@ -127,19 +126,13 @@ type srvDiscovery struct {
 	insecure                bool
 }
 
-// checkCAFile logs why the CA file lacks its effect. etcd's verification of the records reads the file itself.
-func (d srvDiscovery) checkCAFile(log *slog.Logger) {
-	read, _ := tlsutil.NewCertPool([]string{d.caFile}) // NewCAs logs the cause
-	if d.domain == "" || d.insecure {
-		trust.Warn(log, d.caFile, errors.New("--trusted-ca-file applies only to --discovery-srv without --insecure-discovery"))
-	} else if !trust.NewCAs(d.caFile, log).Pool().Equal(read) {
-		trust.Warn(log, d.caFile, errors.New("the balancer reads only plain PEM, without a byte order mark or indentation"))
-	}
-}
-
 // endpoints returns the targets of the records that pass the verification, or nothing without a domain.
 func (d srvDiscovery) endpoints(log *slog.Logger) ([]balancer.Endpoint, error) {
-	d.checkCAFile(log)
+	cause := trust.CheckPEM(d.caFile)
+	if d.domain == "" || d.insecure {
+		cause = errors.New("--trusted-ca-file applies only to --discovery-srv without --insecure-discovery")
+	}
+	trust.Warn(log, d.caFile, cause)
 	if d.domain == "" {
 		return nil, nil
 	}

@@ -55,7 +55,7 @@ func CheckRevocations(flag, path string) error {
 	if path == "" {
 		return nil
 	}
-	err := trust.CheckRevocations(path)
+	_, err := trust.ReadRevocations(path)
 	if err != nil {
 		return fmt.Errorf("--%s=%s: %w", flag, path, err)
 	}

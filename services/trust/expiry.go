@@ -56,9 +56,7 @@ func Expiries() map[string]int64 {
 		if err != nil || !info.Mode().IsRegular() {
 			continue
 		}
-		content, _ := os.ReadFile(path)
-		found, _ := parse(content) // the file may also hold the key
-		for _, cert := range found.certs {
+		for _, cert := range ReadCertificates(path) {
 			keepEarliest(all, strings.ToValidUTF8(path, "?"), cert) // labels and messages must be UTF-8
 		}
 	}

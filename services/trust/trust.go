@@ -26,8 +26,6 @@ import (
 type CAs struct {
 	path string
 	log  *slog.Logger
-	// firstErr is the problem that the file had at the first read.
-	firstErr error
 
 	mu      sync.Mutex
 	bundle  bundle
@@ -62,7 +60,7 @@ func NewCAs(path string, log *slog.Logger) *CAs {
 	} else {
 		Warn(log, path, first.checkIssuers())
 	}
-	return &CAs{path: path, log: log, firstErr: err, bundle: first, content: content}
+	return &CAs{path: path, log: log, bundle: first, content: content}
 }
 
 // Pool returns the CAs that the file has now. While the file is broken, it returns the previous CAs.
@@ -93,14 +91,21 @@ func (c *CAs) current() bundle {
 	return next
 }
 
+// ReadCertificates returns the intact certificates of a file, and ignores everything else.
+func ReadCertificates(path string) []*x509.Certificate {
+	content, _ := os.ReadFile(path)
+	found, _ := parse(content)
+	return found.certs
+}
+
 // parse returns the intact certificates, and an error if the content has anything else.
 func parse(content []byte) (bundle, error) {
 	b := bundle{pool: x509.NewCertPool()}
-	blocks, problem := decode(content, "CERTIFICATE")
+	blocks, problem := decode(content)
 	for i, block := range blocks {
-		cert, err := x509.ParseCertificate(block.Bytes)
+		cert, err := x509.ParseCertificate(block)
 		if err != nil {
-			problem = cmp.Or(problem, fmt.Errorf("block %d (%.30q) is not a valid certificate: %w", i+1, block.Type, err))
+			problem = cmp.Or(problem, fmt.Errorf("block %d is not a valid certificate; PKCS#12 and PKCS#7 are not supported: %w", i+1, err))
 			continue
 		}
 		b.pool.AddCert(cert)

@@ -30,7 +30,7 @@ func Warn(log *slog.Logger, path string, cause error) {
 
 // WarnUnused logs for each file of info that it has no effect.
 func WarnUnused(log *slog.Logger, info transport.TLSInfo, cause string) {
-	for _, path := range []string{info.CertFile, info.KeyFile, info.TrustedCAFile, info.CRLFile} {
+	for _, path := range filesOf(info) {
 		Warn(log, path, errors.New(cause))
 	}
 }

@@ -42,8 +42,8 @@ func addCAs(roots *x509.CertPool, file string) error {
 	if err != nil {
 		return err
 	}
-	text, err := trust.PEM(content, "CERTIFICATE")
-	if !roots.AppendCertsFromPEM(text) {
+	err = trust.CheckPEM(file)
+	if !roots.AppendCertsFromPEM(content) {
 		return errors.Join(fmt.Errorf("%s contains no PEM certificate", file), err)
 	}
 	trust.Warn(slog.Default(), file, err)

@@ -104,10 +104,9 @@ func roleFiles(role string) string {
 func TestEveryFileFlagReadsOrNamesItsFile(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	files, err := filepath.Glob(filepath.Join(s.dir, "*.*"))
-	must(t, err)
-	for _, path := range files {
-		s.write(filepath.Base(path), "\xff\xfe"+strings.Join(strings.Split(read(t, path), ""), "\x00")+"\x00") // UTF-16
+	s.write("bucket.crt", s.read("ca.crt"))
+	for _, name := range []string{"ca.crt", "ca.crl"} {
+		s.write(name, "\xff\xfe"+strings.Join(strings.Split(s.read(name), ""), "\x00")+"\x00") // UTF-16
 	}
 	s.write("unusable", "")
 	fileName := regexp.MustCompile(`[a-z-]+\.(crt|key|crl)\b`)
@@ -118,7 +117,7 @@ func TestEveryFileFlagReadsOrNamesItsFile(t *testing.T) {
 		{lonelyGateway + clientFiles + "--nats=nats://ADDR3" + roleFiles("gatewayd"), "connected to NATS"},
 		{"quartet member list --endpoints=ADDR0 " + toolFiles, "default"},
 		{"quartet backup run --to=backup --endpoints=ADDR0 " + toolFiles, "revision"},
-		{"AWS_CA_BUNDLE= SSL_CERT_FILE=ca.crt quartet backup list --from=" + mockBucket + "&credentials=none", "Access Denied"},
+		{"AWS_CA_BUNDLE= SSL_CERT_FILE=bucket.crt quartet backup list --from=" + mockBucket + "&credentials=none", "Access Denied"},
 	} {
 		for _, at := range fileName.FindAllStringIndex(c.line, -1) {
 			s.expectWords(c.line[:at[0]]+"unusable"+c.line[at[1]:], "unusable", "the file is empty")

@@ -104,18 +104,18 @@ func (j *JWT) readKeys(private, public string) error {
 		return nil
 	}
 	if len(privateFile.Raw) > 0 {
-		j.signs, err = parsePrivate(j.method, keyPEM(private, privateFile))
+		j.signs, err = parsePrivate(j.method, []byte(privateFile.Text))
 		if err != nil {
-			return fmt.Errorf("priv-key=%s: %w", private, err)
+			return errors.Join(fmt.Errorf("priv-key=%s: %w", private, err), trust.CheckPEM(private))
 		}
 		j.knows = j.signs.(crypto.Signer).Public()
 	}
 	if len(publicFile.Raw) == 0 {
 		return nil
 	}
-	known, err := parsePublic(j.method, keyPEM(public, publicFile))
+	known, err := parsePublic(j.method, []byte(publicFile.Text))
 	if err != nil {
-		return fmt.Errorf("pub-key=%s: %w", public, err)
+		return errors.Join(fmt.Errorf("pub-key=%s: %w", public, err), trust.CheckPEM(public))
 	}
 	if own, ok := j.knows.(interface{ Equal(crypto.PublicKey) bool }); ok && !own.Equal(known) {
 		return errors.New("pub-key does not match priv-key")
@@ -134,18 +134,10 @@ func readKey(option, path string) (settings.Secret, error) {
 		err = fmt.Errorf("%s=%s: %w", option, path, err)
 	} else if len(file.Raw) == 0 {
 		trust.Warn(slog.Default(), path, errors.New("the file is empty"))
+	} else if strings.Count(file.Text, "-----BEGIN") > 1 {
+		trust.Warn(slog.Default(), path, errors.New("only the first block of the file is used for JWTs"))
 	}
 	return file, err
-}
-
-// keyPEM returns a key file in the form that the parsers accept, and logs the parts that they do not use.
-func keyPEM(path string, file settings.Secret) []byte {
-	text, err := trust.PEM(file.Raw, "KEY")
-	if strings.Count(string(text), "-----BEGIN") > 1 {
-		err = errors.New("only the first key or certificate of the file is used for JWTs")
-	}
-	trust.Warn(slog.Default(), path, err)
-	return text
 }
 
 func parsePrivate(m jwt.SigningMethod, b []byte) (any, error) {
