@@ -2,24 +2,31 @@
 for n in 1 2 3 4 5; do echo "127.0.0.1$n db$n"; done >hosts
 mount --bind hosts /etc/hosts
 on() { HOST=db$1 IP=127.0.0.1$1; }
+# Each machine has a directory with only the files that were copied to it.
+ssh() { mkdir -p $1 disks && ln -s ../disks $1 && (cd $1 && "${@:2}"); }
 start() {
   on $1
+  cd $HOST
   {{operations: member --name}} "${@:2}" &
+  cd ..
 }
 printed_flags() { grep -o -e '--initial-cluster-state[[:print:]]*' said; }
 serves() { cluster="--endpoints=https://$1 $(tls certs)" ready; }
 voters() { test "$(quartet status $cluster | grep -cE '(leader|follower) .* healthy')" = $1; }
 
 {{operations: quartet certs}}
+test -z "$(find db? -name ca.key -o -name 'user-*')"
 {{operations: members=db1}}
 for n in 1 2 3; do start $n; done
 for n in 1 2 3; do serves db$n:2379; done
 {{operations: quartet status}}
 cluster=$(echo $cluster) # one line, for the command that runs under "script"
 etcdctl $cluster put kept yes
-{{operations: quartet doctor}} | grep '3 voters' # this machine's disk may well be too slow for it
 {{operations: snapshot save}}
+cd $HOST
+{{operations: quartet doctor}} | grep '3 voters' # this machine's disk may well be too slow for it
 {{scaling: quartet gatewayd}} &
+cd ..
 serves db3:3379
 
 {{operations: member add}} >said
