@@ -30,6 +30,23 @@ x-ready: &ready
 x-client: &client
   QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
   QUARTET_CACERT: ${QUARTET_TLS_CA:-}
+  QUARTET_CERT: ${QUARTET_TLS_CLIENT_CERT:-}
+  QUARTET_KEY: ${QUARTET_TLS_CLIENT_KEY:-}
+
+# The TLS settings of the client ports, in all profiles.
+x-tls: &tls
+  QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
+  QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
+  QUARTET_GATEWAYD_TLS_MIN_VERSION: ${QUARTET_GATEWAYD_TLS_MIN_VERSION:-}
+  QUARTET_GATEWAYD_TRUSTED_CA_FILE: ${QUARTET_GATEWAYD_TRUSTED_CA_FILE:-}
+  QUARTET_GATEWAYD_CLIENT_CERT_AUTH: ${QUARTET_GATEWAYD_CLIENT_CERT_AUTH:-}
+  QUARTET_GATEWAYD_CLIENT_CRL_FILE: ${QUARTET_GATEWAYD_CLIENT_CRL_FILE:-}
+  QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN:-}
+  QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME:-}
+
+# An empty file covers each key that a container does not need. Replacing the key would uncover it, hence --keep-users.
+x-mounts:
+  volumes: [&certs "certs:/certs:ro", &no-ca-key "/dev/null:/certs/ca.key:ro", &no-root-key "/dev/null:/certs/user-root.key:ro"]
 
 x-bucket: &bucket
   AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
@@ -37,7 +54,7 @@ x-bucket: &bucket
 
 x-backend: &backend
   <<: *daemon
-  volumes: ["certs:/certs:ro"]
+  volumes: [*certs, *no-ca-key, *no-root-key]
   networks: [daemons]
   depends_on: {check: {condition: service_completed_successfully}}
 
@@ -81,15 +98,16 @@ x-leased: &leased
 x-member: &member
   <<: *daemon
   profiles: [compact]
-  networks: [members]
+  # A member resolves the host of a peer URL to its alias on the network "peers", and opens its own peer port only there.
+  dns_search: [peers.internal]
+  dns_opt: ["ndots:1"]
   working_dir: /data
-  depends_on: {check: {condition: service_completed_successfully}}
-  healthcheck: &member-ready
-    <<: *ready
-    test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz", --success-file=/dev/shm/healthy, --pause=30s]
-  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so these are empty by default.
+  depends_on: {check-members: {condition: service_completed_successfully}}
+  healthcheck: *ready
+  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so most are empty by default.
   environment: &member-environment
-    QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
+    <<: [*client, *tls]
+    ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
@@ -109,7 +127,7 @@ services:
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=gatewayd:2379",
       --health-check, --retry-delay=2s, *log-level]
     environment: *client
-    volumes: ["certs:/certs:ro", "tmp:/tmp"]
+    volumes: [*certs, *no-ca-key, "tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
     ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [clients, default]
@@ -133,30 +151,47 @@ services:
     network_mode: none
     depends_on: {probe: {condition: service_completed_successfully}}
 
-  # Validates the variables before any daemon starts.
-  check:
+  # Validates the variables before any daemon starts. It is root only until it has read .env, which may be private.
+  check: &check
     <<: *daemon
     restart: "no"
-    command: [check-env]
+    user: "0:0"
+    cap_add: [DAC_OVERRIDE, SETGID, SETUID]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data]
     environment:
-      <<: *bucket
+      <<: [*bucket, *tls]
+      COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
       QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
       QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
       QUARTET_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
-      QUARTET_BACKUP_DIR: /data
+      QUARTET_BACKUP_DIR: ${QUARTET_BACKUP_DIR:-}
       QUARTET_BACKUP_URL: ${QUARTET_BACKUP_URL:-}
+      QUARTET_BIND: ${QUARTET_BIND:-}
+      QUARTET_CHECK_IGNORE: ${QUARTET_CHECK_IGNORE:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
       QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
-      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
-      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
-      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+      QUARTET_ENV_FILE: ${QUARTET_ENV_FILE:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
+      QUARTET_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
-    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data"]
+      QUARTET_TLS_CLIENT_CERT: ${QUARTET_TLS_CLIENT_CERT:-}
+      QUARTET_TLS_CLIENT_KEY: ${QUARTET_TLS_CLIENT_KEY:-}
+      # The check finds these common mistakes in the shell and in any --env-file too.
+      ETCD_CLIENT_CERT_AUTH: ${ETCD_CLIENT_CERT_AUTH:-}
+      ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
+      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
+      QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
+    volumes: [*certs, *no-ca-key, "${QUARTET_BACKUP_DIR:-backups}:/data", ".:/clone:ro"]
     network_mode: none
     depends_on: {certs: {condition: service_completed_successfully}}
+
+  check-members:
+    <<: *check
+    profiles: [compact, single]
+    command: [check-env, --members, --uid=65532, --backup-dir=/data]
+    depends_on: {check: {condition: service_completed_successfully}}
 
   gatewayd:
     <<: *backend
@@ -164,14 +199,14 @@ services:
       "--consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m,
       --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
     environment:
+      <<: *tls
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
-      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
-      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
+    volumes: [*certs, *no-ca-key] # the recovery of root's password needs root's key
     networks: [daemons, bus, clients]
     depends_on: [consensusd-1, consensusd-2, consensusd-3, stored-1, stored-2, stored-3, leased-1, leased-2, leased-3]
     healthcheck: {<<: *ready, start_period: 2m}
@@ -179,11 +214,11 @@ services:
   consensusd-1:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
-    volumes: ["consensus-1:/data", "certs:/certs:ro"]
+    volumes: ["consensus-1:/data", *certs, *no-ca-key, *no-root-key]
   stored-1:
     <<: *stored
     command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
-    volumes: ["store-1:/data", "certs:/certs:ro"]
+    volumes: ["store-1:/data", *certs, *no-ca-key, *no-root-key]
   leased-1:
     <<: *leased
     command: [leased, "--consensus=consensusd-1:2480", "--store=stored-1:2481", "--seed=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
@@ -191,11 +226,11 @@ services:
   consensusd-2:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
-    volumes: ["consensus-2:/data", "certs:/certs:ro"]
+    volumes: ["consensus-2:/data", *certs, *no-ca-key, *no-root-key]
   stored-2:
     <<: *stored
     command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
-    volumes: ["store-2:/data", "certs:/certs:ro"]
+    volumes: ["store-2:/data", *certs, *no-ca-key, *no-root-key]
   leased-2:
     <<: *leased
     command: [leased, "--consensus=consensusd-2:2480", "--store=stored-2:2481", "--seed=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
@@ -203,11 +238,11 @@ services:
   consensusd-3:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
-    volumes: ["consensus-3:/data", "certs:/certs:ro"]
+    volumes: ["consensus-3:/data", *certs, *no-ca-key, *no-root-key]
   stored-3:
     <<: *stored
     command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
-    volumes: ["store-3:/data", "certs:/certs:ro"]
+    volumes: ["store-3:/data", *certs, *no-ca-key, *no-root-key]
   leased-3:
     <<: *leased
     command: [leased, "--consensus=consensusd-3:2480", "--store=stored-3:2481", "--seed=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
@@ -223,51 +258,54 @@ services:
     user: "65532:65532"
     build: &build {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"},
       labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
-    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
-      "--hosts=${QUARTET_HOSTS:-}"]
+    command: [certs, --dir=/certs, --keep-users, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
+      "--hosts=single,member-1,member-2,member-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["certs:/certs"]
     read_only: true
     network_mode: none
 
-  # Three members with one container each, without TLS. They are a cluster of their own.
+  # Three members with one container each. They are a cluster of their own.
   member-1:
     <<: *member
     build: *build
-    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [compose-member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://member-1:2379", --adapt-client-urls,
-      "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
+      "--listen-peer-urls=http://member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
-    volumes: ["member-1:/data"]
+    networks: {members: {}, peers: {aliases: [member-1.peers.internal]}}
+    volumes: ["member-1:/data", *certs, *no-ca-key]
 
   member-2:
     <<: *member
-    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [compose-member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://member-2:2379", --adapt-client-urls,
-      "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
+      "--listen-peer-urls=http://member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
-    volumes: ["member-2:/data"]
+    networks: {members: {}, peers: {aliases: [member-2.peers.internal]}}
+    volumes: ["member-2:/data", *certs, *no-ca-key]
 
   member-3:
     <<: *member
-    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [compose-member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://member-3:2379", --adapt-client-urls,
-      "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
+      "--listen-peer-urls=http://member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
-    volumes: ["member-3:/data"]
+    networks: {members: {}, peers: {aliases: [member-3.peers.internal]}}
+    volumes: ["member-3:/data", *certs, *no-ca-key]
 
   single:
     <<: *daemon
     profiles: [single]
     build: *build
-    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [compose-member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
-    volumes: ["single:/data"]
+    volumes: ["single:/data", *certs, *no-ca-key]
     networks: [clients]
     working_dir: /data
-    depends_on: {check: {condition: service_completed_successfully}}
+    depends_on: {check-members: {condition: service_completed_successfully}}
     environment: *member-environment
-    healthcheck: *member-ready
+    healthcheck: *ready
 
   # Backs up the cluster continuously. deploy/docs/backup.md explains the commands.
   backup:
@@ -277,7 +315,7 @@ services:
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379
-    volumes: ["${QUARTET_BACKUP_DIR:-backups}:/data", "certs:/certs:ro", "tmp:/tmp"]
+    volumes: ["${QUARTET_BACKUP_DIR:-backups}:/data", *certs, *no-ca-key, "tmp:/tmp"]
     working_dir: /tmp
     networks: [clients]
     depends_on: {gatewayd: {condition: service_healthy}}
@@ -320,5 +358,6 @@ networks:
   bus: {internal: true}
   clients: {}
   members: {}
+  peers: {internal: true}
 
 volumes: {certs: , consensus-1: , consensus-2: , consensus-3: , store-1: , store-2: , store-3: , member-1: , member-2: , member-3: , single: , backups: , tmp: }

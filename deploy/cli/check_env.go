@@ -1,15 +1,21 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 )
+
+// rootPasswordBytesMax is the limit of bcrypt.
+const rootPasswordBytesMax = 72
 
 // composeChecks are command lines that use the variables of docker-compose.yml. The addresses only satisfy required flags.
 var composeChecks = []string{
@@ -19,41 +25,113 @@ var composeChecks = []string{
 	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_2",
 	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_3",
 	"gatewayd --consensus=c:1 --console-writes=$QUARTET_CONSOLE_WRITES --cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
-	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA",
+	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
+}
+
+// tlsNeeds pairs a variable with the variables without which it has no effect, or locks out the backup and "quartet status".
+var tlsNeeds = [][]string{
+	{"QUARTET_GATEWAYD_CERT_FILE", "QUARTET_TLS_CA"},
+	{"QUARTET_TLS_CA", "QUARTET_GATEWAYD_CERT_FILE"},
+	{"QUARTET_GATEWAYD_TLS_MIN_VERSION", "QUARTET_GATEWAYD_CERT_FILE"},
+	{"QUARTET_GATEWAYD_TRUSTED_CA_FILE", "QUARTET_GATEWAYD_CERT_FILE", "QUARTET_TLS_CLIENT_CERT", "QUARTET_TLS_CLIENT_KEY"},
+	{"QUARTET_TLS_CLIENT_CERT", "QUARTET_GATEWAYD_TRUSTED_CA_FILE"},
+	{"QUARTET_GATEWAYD_CLIENT_CERT_AUTH", "QUARTET_GATEWAYD_TRUSTED_CA_FILE", "QUARTET_GATEWAYD_CERT_FILE"},
+	{"QUARTET_GATEWAYD_CLIENT_CRL_FILE", "QUARTET_GATEWAYD_TRUSTED_CA_FILE"},
+	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN", "QUARTET_GATEWAYD_TRUSTED_CA_FILE"},
+	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME", "QUARTET_GATEWAYD_TRUSTED_CA_FILE"},
+}
+
+// envCheck is one run of check-env.
+type envCheck struct {
+	dirs              []string
+	backupDir, prefix string
+	user              int
+	members           bool
+
+	warnings  io.Writer
+	settings  map[string]string // as the user wrote them
+	overrides string            // the text of the user's override files
 }
 
 // checkEnvCommand is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
 func checkEnvCommand() *cobra.Command {
-	return &cobra.Command{
-		Use:    "check-env",
-		Short:  "Validate the variables of docker-compose.yml",
-		Hidden: true,
-		Args:   cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := errors.Join(checkTLS(), checkOutputs())
-			for _, line := range composeChecks {
-				err = errors.Join(err, checkCommandLine(line))
-			}
-			if err == nil {
-				fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
-			}
-			return err
-		},
-	}
+	c := &envCheck{}
+	cmd := &cobra.Command{Use: "check-env", Short: "Validate the variables of docker-compose.yml", Hidden: true, Args: cobra.NoArgs, RunE: c.run}
+	cmd.Flags().StringSliceVar(&c.dirs, "dirs", nil, "directories that may contain .env, the clone first")
+	cmd.Flags().IntVar(&c.user, "uid", 0, "user and group to continue as after reading .env; 0 changes neither")
+	cmd.Flags().StringVar(&c.backupDir, "backup-dir", "", "path at which QUARTET_BACKUP_DIR is mounted")
+	cmd.Flags().StringVar(&c.prefix, "prefix", "", "prefix of the profiles' names")
+	cmd.Flags().BoolVar(&c.members, "members", false, "check for the profiles compact and single")
+	return cmd
 }
 
-// checkTLS refuses half of the TLS settings. The backup and "quartet status" use TLS only if they have the CA.
-func checkTLS() error {
-	if (os.Getenv("QUARTET_GATEWAYD_CERT_FILE") == "") != (os.Getenv("QUARTET_TLS_CA") == "") {
-		return errors.New("QUARTET_GATEWAYD_CERT_FILE and QUARTET_TLS_CA: set both for TLS, or neither")
+func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
+	c.warnings = cmd.ErrOrStderr()
+	c.readSettings()
+	if c.user != 0 {
+		err = errors.Join(syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
 	}
-	return nil
+	err = errors.Join(err, c.checkNames(), checkTLS(), c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
+	if len(os.Getenv("QUARTET_ROOT_PASSWORD")) > rootPasswordBytesMax {
+		err = errors.Join(err, fmt.Errorf("QUARTET_ROOT_PASSWORD: use at most %d bytes", rootPasswordBytesMax))
+	}
+	for _, line := range composeChecks {
+		refusal := checkCommandLine(line)
+		err = errors.Join(err, refusal)
+		if refusal != nil && strings.HasPrefix(line, "gatewayd") {
+			break // the last line reads QUARTET_GATEWAYD_* too, and would blame its own variables
+		}
+	}
+	bind := strings.Trim(os.Getenv("QUARTET_BIND"), "[]")
+	if bind != "" && !net.ParseIP(bind).IsLoopback() && !isOn("QUARTET_ROOT_PASSWORD") && !isOn("QUARTET_GATEWAYD_TRUSTED_CA_FILE") {
+		c.warn("QUARTET_BIND opens the cluster to other machines without auth; set QUARTET_ROOT_PASSWORD")
+	}
+	if err == nil {
+		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
+	}
+	return err
+}
+
+func (c *envCheck) warn(format string, args ...any) {
+	fmt.Fprintf(c.warnings, "warning: "+format+"\n", args...)
+}
+
+// checkTLS refuses incomplete TLS settings.
+func checkTLS() (err error) {
+	for _, names := range tlsNeeds {
+		for _, needed := range names[1:] {
+			if isOn(names[0]) && !isOn(needed) && !isIgnored(names[0]) {
+				err = errors.Join(err, fmt.Errorf("%s: also set %s", names[0], needed))
+			}
+		}
+	}
+	return err
+}
+
+// checkBackupRuns refuses the backup's settings for the clusters that have no backup. An inactive profile gets only a
+// warning, because the check cannot see Compose's flag --profile.
+func (c *envCheck) checkBackupRuns() (err error) {
+	active := func(profile string) bool { return isListed(c.prefix+profile, "COMPOSE_PROFILES") }
+	for name, asks := range map[string]bool{
+		"QUARTET_BACKUP_DIR": isOn("QUARTET_BACKUP_DIR"), "QUARTET_BACKUP_URL": isOn("QUARTET_BACKUP_URL"),
+		"COMPOSE_PROFILES": active("backup") || isListed("backup", "COMPOSE_PROFILES"),
+	} {
+		switch {
+		case !asks || isIgnored(name):
+		case c.members || active("single") || active("compact"):
+			err = errors.Join(err, fmt.Errorf("%s asks for a backup, which only the default cluster has; "+
+				"to run the profile single or compact without a backup, add %[1]s to QUARTET_CHECK_IGNORE", name))
+		case !active("backup"):
+			c.warn("%s: the backup runs only with the profile %sbackup, in --profile or the project's COMPOSE_PROFILES", name, c.prefix)
+		}
+	}
+	return err
 }
 
 // checkOutputs validates the places of the audit log and of the backup. It does not contact a bucket. The containers are
 // read-only outside their volumes, and a restore mounts only the volume of QUARTET_BACKUP_DIR.
-func checkOutputs() (err error) {
-	audit, dir := os.Getenv("QUARTET_AUDIT_LOG_FILE"), os.Getenv("QUARTET_BACKUP_DIR")
+func checkOutputs(dir string) (err error) {
+	audit := os.Getenv("QUARTET_AUDIT_LOG_FILE")
 	if audit != "" && audit != "-" {
 		err = fmt.Errorf(`QUARTET_AUDIT_LOG_FILE=%s: must be "-" or empty, because a gateway's container is read-only`, audit)
 	}
@@ -78,8 +156,7 @@ func checkOutputs() (err error) {
 // checkCommandLine runs a line of composeChecks with --print-config. It omits the flags whose variables are empty. The
 // error names the variables in place of the flags.
 func checkCommandLine(line string) error {
-	var args []string
-	names := []string{"the password of root", "QUARTET_ROOT_PASSWORD"} // the gateway reads it without a flag
+	var args, names []string
 	for arg := range strings.FieldsSeq(line) {
 		flag, variable, found := strings.Cut(arg, "=$")
 		if !found {

@@ -4,11 +4,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
+	"slices"
 	"strings"
 	"testing"
-
-	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
 func checkEnv() error {
@@ -23,22 +21,15 @@ func TestCheckEnvNamesEachBadVariable(t *testing.T) {
 	if err != nil {
 		t.Fatalf("without variables: %v", err)
 	}
-	testcache.Disable()
-	file, err := os.ReadFile("../../docker-compose.yml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, service, _ := strings.Cut(string(file), "\n  check:\n")
-	service, _, _ = strings.Cut(service, "\n\n")
-	variables := regexp.MustCompile(`(QUARTET_\w+): \$\{(\w+)`).FindAllStringSubmatch(service, -1)
-	if len(variables) == 0 {
-		t.Fatal("the service check has no variables")
-	}
-	for _, names := range variables {
-		t.Run(names[2], func(t *testing.T) {
-			t.Setenv(names[1], "/missing/"+strings.Repeat("x", 72))
+	free := []string{"QUARTET_BIND", "QUARTET_CHECK_IGNORE", "QUARTET_ENV_FILE"} // any text is valid, or Compose checks it
+	for name := range readComposeFile(t, composeFiles[""])["check"].Environment {
+		if !strings.HasPrefix(name, "QUARTET_") || slices.Contains(free, name) {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			t.Setenv(name, "/missing/"+strings.Repeat("x", 72))
 			err := checkEnv()
-			if err == nil || !strings.Contains(err.Error(), names[2]) {
+			if err == nil || !strings.Contains(err.Error(), name) {
 				t.Errorf("got %v", err)
 			}
 		})

@@ -22,12 +22,27 @@ x-ready: &ready
 x-client: &client
   QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
   QUARTET_CACERT: ${QUARTET_TLS_CA:-}
+  QUARTET_CERT: ${QUARTET_TLS_CLIENT_CERT:-}
+  QUARTET_KEY: ${QUARTET_TLS_CLIENT_KEY:-}
+# The TLS settings of the client ports, in all profiles.
+x-tls: &tls
+  QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
+  QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
+  QUARTET_GATEWAYD_TLS_MIN_VERSION: ${QUARTET_GATEWAYD_TLS_MIN_VERSION:-}
+  QUARTET_GATEWAYD_TRUSTED_CA_FILE: ${QUARTET_GATEWAYD_TRUSTED_CA_FILE:-}
+  QUARTET_GATEWAYD_CLIENT_CERT_AUTH: ${QUARTET_GATEWAYD_CLIENT_CERT_AUTH:-}
+  QUARTET_GATEWAYD_CLIENT_CRL_FILE: ${QUARTET_GATEWAYD_CLIENT_CRL_FILE:-}
+  QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN:-}
+  QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME:-}
+# An empty file covers each key that a container does not need. Replacing the key would uncover it, hence --keep-users.
+x-mounts:
+  volumes: [&certs "quartet-certs:/certs:ro", &no-ca-key "/dev/null:/certs/ca.key:ro", &no-root-key "/dev/null:/certs/user-root.key:ro"]
 x-bucket: &bucket
   AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
   AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
 x-backend: &backend
   <<: *daemon
-  volumes: ["quartet-certs:/certs:ro"]
+  volumes: [*certs, *no-ca-key, *no-root-key]
   networks: [quartet-daemons]
   depends_on: {quartet-check: {condition: service_completed_successfully}}
 x-consensusd: &consensusd
@@ -67,15 +82,16 @@ x-leased: &leased
 x-member: &member
   <<: *daemon
   profiles: [quartet-compact]
-  networks: [quartet-members]
+  # A member resolves the host of a peer URL to its alias on the network "peers", and opens its own peer port only there.
+  dns_search: [peers.internal]
+  dns_opt: ["ndots:1"]
   working_dir: /data
-  depends_on: {quartet-check: {condition: service_completed_successfully}}
-  healthcheck: &member-ready
-    <<: *ready
-    test: [CMD, /quartet, health, "http://127.0.0.1:2379/readyz", --success-file=/dev/shm/healthy, --pause=30s]
-  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so these are empty by default.
+  depends_on: {quartet-check-members: {condition: service_completed_successfully}}
+  healthcheck: *ready
+  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so most are empty by default.
   environment: &member-environment
-    QUARTET_USER: root:${QUARTET_ROOT_PASSWORD:-}
+    <<: [*client, *tls]
+    ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
@@ -92,7 +108,7 @@ services:
     <<: *daemon
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=quartet-gatewayd:2379", --health-check, --retry-delay=2s, *log-level]
     environment: *client
-    volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
+    volumes: [*certs, *no-ca-key, "quartet-tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
     ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [quartet-clients, default]
@@ -113,75 +129,91 @@ services:
     command: [balancer, --log-level=error]
     network_mode: none
     depends_on: {quartet-probe: {condition: service_completed_successfully}}
-  # Validates the variables before any daemon starts.
-  quartet-check:
+  # Validates the variables before any daemon starts. It is root only until it has read .env, which may be private.
+  quartet-check: &check
     <<: *daemon
     restart: "no"
-    command: [check-env]
+    user: "0:0"
+    cap_add: [DAC_OVERRIDE, SETGID, SETUID]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, "--prefix=quartet-", "--dirs=/application"]
     environment:
-      <<: *bucket
+      <<: [*bucket, *tls]
+      COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
       QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
       QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
       QUARTET_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
-      QUARTET_BACKUP_DIR: /data
+      QUARTET_BACKUP_DIR: ${QUARTET_BACKUP_DIR:-}
       QUARTET_BACKUP_URL: ${QUARTET_BACKUP_URL:-}
+      QUARTET_BIND: ${QUARTET_BIND:-}
+      QUARTET_CHECK_IGNORE: ${QUARTET_CHECK_IGNORE:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
       QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
-      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
-      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
-      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
+      QUARTET_ENV_FILE: ${QUARTET_ENV_FILE:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
+      QUARTET_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
-    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data"]
+      QUARTET_TLS_CLIENT_CERT: ${QUARTET_TLS_CLIENT_CERT:-}
+      QUARTET_TLS_CLIENT_KEY: ${QUARTET_TLS_CLIENT_KEY:-}
+      # The check finds these common mistakes in the shell and in any --env-file too.
+      ETCD_CLIENT_CERT_AUTH: ${ETCD_CLIENT_CERT_AUTH:-}
+      ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
+      QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
+      QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
+    volumes: [*certs, *no-ca-key, "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "../..:/clone:ro", "${PWD:-../../..}:/application:ro"]
     network_mode: none
     depends_on: {quartet-certs: {condition: service_completed_successfully}}
+  quartet-check-members:
+    <<: *check
+    profiles: [quartet-compact, quartet-single]
+    command: [check-env, --members, --uid=65532, --backup-dir=/data, "--prefix=quartet-"]
+    depends_on: {quartet-check: {condition: service_completed_successfully}}
   quartet-gatewayd:
     <<: *backend
     command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls, "--consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480", "--nats=nats://quartet-nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
     environment:
+      <<: *tls
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
-      QUARTET_GATEWAYD_CERT_FILE: ${QUARTET_GATEWAYD_CERT_FILE:-}
-      QUARTET_GATEWAYD_KEY_FILE: ${QUARTET_GATEWAYD_KEY_FILE:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
+    volumes: [*certs, *no-ca-key] # the recovery of root's password needs root's key
     networks: [quartet-daemons, quartet-bus, quartet-clients]
     depends_on: [quartet-consensusd-1, quartet-consensusd-2, quartet-consensusd-3, quartet-stored-1, quartet-stored-2, quartet-stored-3, quartet-leased-1, quartet-leased-2, quartet-leased-3]
     healthcheck: {<<: *ready, start_period: 2m}
   quartet-consensusd-1:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-1:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-consensus-1:/data", *certs, *no-ca-key, *no-root-key]
   quartet-stored-1:
     <<: *stored
     command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
-    volumes: ["quartet-store-1:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-store-1:/data", *certs, *no-ca-key, *no-root-key]
   quartet-leased-1:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-1:2480", "--store=quartet-stored-1:2481", "--seed=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
   quartet-consensusd-2:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-2:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-consensus-2:/data", *certs, *no-ca-key, *no-root-key]
   quartet-stored-2:
     <<: *stored
     command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
-    volumes: ["quartet-store-2:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-store-2:/data", *certs, *no-ca-key, *no-root-key]
   quartet-leased-2:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-2:2480", "--store=quartet-stored-2:2481", "--seed=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
   quartet-consensusd-3:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-3:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-consensus-3:/data", *certs, *no-ca-key, *no-root-key]
   quartet-stored-3:
     <<: *stored
     command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
-    volumes: ["quartet-store-3:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-store-3:/data", *certs, *no-ca-key, *no-root-key]
   quartet-leased-3:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-3:2480", "--store=quartet-stored-3:2481", "--seed=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
@@ -194,39 +226,42 @@ services:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
     build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}, labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
-    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=${QUARTET_HOSTS:-}"]
+    command: [certs, --dir=/certs, --keep-users, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=quartet-single,quartet-member-1,quartet-member-2,quartet-member-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["quartet-certs:/certs"]
     read_only: true
     network_mode: none
-  # Three members with one container each, without TLS. They are a cluster of their own.
+  # Three members with one container each. They are a cluster of their own.
   quartet-member-1:
     <<: *member
     build: *build
-    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
+    command: [compose-member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
-    volumes: ["quartet-member-1:/data"]
+    networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-1.peers.internal]}}
+    volumes: ["quartet-member-1:/data", *certs, *no-ca-key]
   quartet-member-2:
     <<: *member
-    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
+    command: [compose-member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
-    volumes: ["quartet-member-2:/data"]
+    networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-2.peers.internal]}}
+    volumes: ["quartet-member-2:/data", *certs, *no-ca-key]
   quartet-member-3:
     <<: *member
-    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
+    command: [compose-member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
-    volumes: ["quartet-member-3:/data"]
+    networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-3.peers.internal]}}
+    volumes: ["quartet-member-3:/data", *certs, *no-ca-key]
   quartet-single:
     <<: *daemon
     profiles: [quartet-single]
     build: *build
-    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
+    command: [compose-member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
-    volumes: ["quartet-single:/data"]
+    volumes: ["quartet-single:/data", *certs, *no-ca-key]
     networks: [quartet-clients]
     working_dir: /data
-    depends_on: {quartet-check: {condition: service_completed_successfully}}
+    depends_on: {quartet-check-members: {condition: service_completed_successfully}}
     environment: *member-environment
-    healthcheck: *member-ready
+    healthcheck: *ready
   # Backs up the cluster continuously. deploy/docs/backup.md explains the commands.
   quartet-backup:
     <<: *daemon
@@ -235,7 +270,7 @@ services:
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379
-    volumes: ["${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
+    volumes: ["${QUARTET_BACKUP_DIR:-quartet-backups}:/data", *certs, *no-ca-key, "quartet-tmp:/tmp"]
     working_dir: /tmp
     networks: [quartet-clients]
     depends_on: {quartet-gatewayd: {condition: service_healthy}}
@@ -257,4 +292,5 @@ networks:
   quartet-bus: {internal: true}
   quartet-clients: {}
   quartet-members: {}
+  quartet-peers: {internal: true}
 volumes: {quartet-certs: {}, quartet-consensus-1: {}, quartet-consensus-2: {}, quartet-consensus-3: {}, quartet-store-1: {}, quartet-store-2: {}, quartet-store-3: {}, quartet-member-1: {}, quartet-member-2: {}, quartet-member-3: {}, quartet-single: {}, quartet-backups: {}, quartet-tmp: {}}

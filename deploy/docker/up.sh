@@ -37,6 +37,8 @@ if [[ ! -e bin/etcdctl && $OSTYPE == linux* ]]; then
   docker cp "$container:/usr/local/bin/etcdctl" bin
 fi
 
+# "up --detach" would hide the warnings, and may stop containers before it fails.
+$compose run --rm -T check </dev/null
 stop="To stop the cluster and keep its data, run: $compose --profile '*' down"
-$compose up --detach "$@" || fail "The start failed. If no reason is shown above, run: $compose logs check probe"$'\n'"$stop"
+$compose up --detach "$@" || fail "The start failed. If no reason is shown above, run: $compose logs check-members probe"$'\n'"$stop"
 echo "$stop"

@@ -312,6 +312,7 @@ func newComposed(t *testing.T) *composed {
 	c.image = "quartet-test:" + c.name
 	c.env, c.dir = os.Environ(), t.TempDir()
 	c.set("COMPOSE_PROJECT_NAME", c.name)
+	c.set("QUARTET_ENV_FILE", "none") // the check must not read the developer's .env
 	c.set("QUARTET_IMAGE", c.image)
 	c.set("QUARTET_ENGINE_3", "pebble")
 	c.program = append(c.program, "--project-name", c.name, "--env-file", filepath.Join(c.dir, ".env"))

@@ -72,7 +72,7 @@ func prefixNames(file *yaml.Node) {
 	}
 	names := strings.Join(hosts, "|")
 	renamer{
-		address: regexp.MustCompile(`([=,/])(` + names + `)(:\d)`),
+		address: regexp.MustCompile(`([=,/])(` + names + `)(:\d|\.peers)`),
 		host:    regexp.MustCompile(`\b(` + names + `)\b`),
 	}.visit(file, "")
 }
@@ -82,7 +82,7 @@ type renamer struct{ address, host *regexp.Regexp }
 
 // visit renames what a node refers to. key is the key whose value contains the node.
 func (r renamer) visit(node *yaml.Node, key string) {
-	isName := slices.Contains([]string{"services", "profiles", "networks", "volumes", "depends_on"}, key)
+	isName := slices.Contains([]string{"services", "profiles", "networks", "volumes", "depends_on", "aliases"}, key)
 	switch {
 	case node.Kind == yaml.MappingNode:
 		for pair := range slices.Chunk(node.Content, 2) {
@@ -98,7 +98,10 @@ func (r renamer) visit(node *yaml.Node, key string) {
 		for _, item := range node.Content {
 			r.visit(item, key)
 		}
-	case node.Kind == yaml.AliasNode:
+		extendCheck(node)
+	case node.Kind == yaml.AliasNode, isName && strings.HasPrefix(node.Value, "/"):
+	case node.Value == ".:/clone:ro":
+		node.Value = "../..:/clone:ro"
 	case isName && strings.HasPrefix(node.Value, "${"):
 		variable, name, _ := strings.Cut(node.Value, ":-")
 		node.Value = variable + ":-" + prefixed(name)
@@ -112,6 +115,18 @@ func (r renamer) visit(node *yaml.Node, key string) {
 		node.Value = r.host.ReplaceAllStringFunc(node.Value, prefixed)
 	default:
 		node.Value = r.address.ReplaceAllStringFunc(node.Value, func(match string) string { return match[:1] + prefixed(match[1:]) })
+	}
+}
+
+// extendCheck lets the check read the application's .env too, whose variables Compose also uses for an included file.
+func extendCheck(list *yaml.Node) {
+	additions := map[string]string{
+		"../..:/clone:ro": "${PWD:-../../..}:/application:ro", "--dirs=/clone": "--dirs=/application", "check-env": "--prefix=quartet-",
+	}
+	for _, item := range list.Content {
+		if additions[item.Value] != "" {
+			list.Content = append(list.Content, &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: additions[item.Value]})
+		}
 	}
 }
 

@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+
+	"github.com/quartet-kv/quartet/services/settings"
+)
+
+// envLine matches a name and its double-quoted, single-quoted or plain value. It accepts more than Compose does, so
+// the check also finds the lines that Compose skips.
+var envLine = regexp.MustCompile(`(?m)(?:^|\r)[\pZ\t\x{feff}]*(?i:export\s+|set\s+)?["']?([\w.-]+)["']?[\pZ\t]*[=:\pZ\t]` +
+	`(?:[ \t]+#|[ \t]*(?:"((?:\\.|[^"])*)"|'([^']*)'|(\S*)))`)
+
+// joinedLine matches a setting that was appended to a file without a final line break.
+var joinedLine = regexp.MustCompile(`(?m)^([^#\n]*=[^#\n]*?)(QUARTET_\w+=)`)
+
+// readSettings reads the environment, and .env and the override files in each directory. Only the files show a misspelled
+// name, because Compose 1.29 has no optional env_file.
+func (c *envCheck) readSettings() {
+	c.settings = settings.Variables(os.Environ(), "")
+	found := len(c.dirs) == 0
+	for i, dir := range c.dirs {
+		text := c.readFile(filepath.Join(dir, cmp.Or(os.Getenv("QUARTET_ENV_FILE"), ".env")))
+		found = found || text != ""
+		lines := map[string]string{}
+		for _, m := range envLine.FindAllStringSubmatch(joinedLine.ReplaceAllString(text, "$1\n$2"), -1) {
+			lines[m[1]] = m[2] + m[3] + m[4]
+		}
+		for name, value := range lines {
+			c.settings[name] = cmp.Or(value, c.settings[name]) // an empty value in one file must not hide another file's
+		}
+		if i == 0 && c.prefix != "" && lines["COMPOSE_PROFILES"] != "" {
+			c.warn("an include ignores COMPOSE_PROFILES in the clone's .env; set it in the application's .env")
+		}
+		paths, _ := filepath.Glob(filepath.Join(dir, "*compose.override.y*ml")) // the pattern is valid
+		for _, path := range paths {
+			c.overrides += c.readFile(path) + "\n"
+		}
+	}
+	if !found && isOn("QUARTET_ENV_FILE") {
+		c.warn("QUARTET_ENV_FILE is not a file below the project's directory, so its names are not checked")
+	}
+}
+
+// readFile returns the text of an optional file. It does not open a pipe, which would block.
+func (c *envCheck) readFile(path string) string {
+	var text []byte
+	info, err := os.Stat(path)
+	if err == nil && info.Mode().IsRegular() {
+		text, _ = os.ReadFile(path) // nil causes the warning
+	}
+	_, err = os.Lstat(path)
+	if text == nil && !errors.Is(err, fs.ErrNotExist) {
+		c.warn("reading %s in the container failed, so its names are not checked", filepath.Base(path))
+	}
+	return string(text)
+}
