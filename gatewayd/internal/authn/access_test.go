@@ -123,7 +123,7 @@ func (s *shop) as(user string) context.Context {
 	if user == "" {
 		return s.t.Context()
 	}
-	return carrying(s.t.Context(), sign(s.first, &auth.User{User: &authpb.User{Name: []byte(user)}}, time.Now().Add(time.Hour), 0))
+	return carrying(s.t.Context(), sign(s.first.Secret, &auth.User{User: &authpb.User{Name: []byte(user)}}, time.Now().Add(time.Hour), 0))
 }
 
 // named returns a context whose caller has been authenticated.
@@ -314,7 +314,7 @@ func TestEnablingAuthDrawsANewSecret(t *testing.T) {
 func TestSignatureCoversTheWholeToken(t *testing.T) {
 	inShop(t, func(s *shop) {
 		parts := func(user string, lifetime time.Duration) []string {
-			return strings.Split(sign(s.first, s.first.Users[user], time.Now().Add(lifetime), 0), ".")
+			return strings.Split(sign(s.first.Secret, s.first.Users[user], time.Now().Add(lifetime), 0), ".")
 		}
 		bob := parts("bob", time.Hour)
 		for _, token := range []string{
@@ -323,7 +323,7 @@ func TestSignatureCoversTheWholeToken(t *testing.T) {
 			s.expect(token, s.g.Watch(carrying(s.t.Context(), token), []byte("b"), nil), errToken)
 		}
 		keyless := &auth.State{Users: s.first.Users}
-		_, valid := parseSigned(keyless, nil, sign(keyless, keyless.Users["bob"], time.Now(), 0))
+		_, valid := parseSigned(keyless, nil, sign(keyless.Secret, keyless.Users["bob"], time.Now(), 0))
 		if valid {
 			s.t.Error("a token is valid without a secret")
 		}

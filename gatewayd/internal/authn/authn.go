@@ -126,6 +126,8 @@ type Guard struct {
 	// first is closed by endFirst, when a round was answered or none is waited for any more.
 	first    chan struct{}
 	endFirst func()
+	// passKey signs the tokens of Pass. A waiting lock must outlive a replacement of the cluster's key.
+	passKey []byte
 	// issued counts tokens, from a random start; see sign.
 	issued atomic.Uint32
 	// extended are the tokens that were issued or used here. unshared are those that changed since the last report.
@@ -140,6 +142,7 @@ func New(c Config, d Deps) *Guard {
 		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1), kept: make(chan struct{}, 1),
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), wanted: make(chan struct{}, 1),
 	}
+	g.passKey = auth.NewKey(0)
 	g.first = make(chan struct{})
 	g.endFirst = sync.OnceFunc(func() { close(g.first) })
 	g.next.Store(newRound())
@@ -451,11 +454,7 @@ func (g *Guard) Pass(ctx context.Context) (metadata.MD, error) {
 	if u == nil {
 		return nil, rpctypes.ErrGRPCPermissionDenied
 	}
-	s, err = g.awaitKey(ctx, s)
-	if err != nil {
-		return nil, err
-	}
-	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(s, u, g.clock.Now().Latest().Add(passTTL), 0)), nil
+	return metadata.Pairs(rpctypes.TokenFieldNameGRPC, sign(g.passKey, u, g.clock.Now().Latest().Add(passTTL), 0)), nil
 }
 
 // Watch returns an error unless the caller may watch a range.

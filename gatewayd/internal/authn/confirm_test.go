@@ -96,7 +96,7 @@ func (m *members) gatewayAt(t *testing.T, index rpc.ReadIndexer, stores rpc.Read
 }
 
 func (m *members) alice(t *testing.T) context.Context {
-	token := sign(m.first, m.first.Users["alice"], time.Now().Add(time.Hour), 0)
+	token := sign(m.first.Secret, m.first.Users["alice"], time.Now().Add(time.Hour), 0)
 	return metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.TokenFieldNameGRPC, token))
 }
 

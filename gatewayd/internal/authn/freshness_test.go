@@ -189,7 +189,7 @@ func (s severalStores) Exchange(context.Context, *storepb.TokenExpiries) <-chan 
 func TestOneStoreSufficesToExtendAToken(t *testing.T) {
 	inShop(t, func(s *shop) {
 		s.g.Stores = severalStores{{}, {Tokens: []*storepb.TokenExpiries_Token{{}}}, {Tokens: []*storepb.TokenExpiries_Token{{Remaining: 9}}}}
-		token := sign(s.first, s.first.Users["root"], time.Now().Add(-time.Hour), 0)
+		token := sign(s.first.Secret, s.first.Users["root"], time.Now().Add(-time.Hour), 0)
 		s.expect("call", s.g.Admin(carrying(s.t.Context(), token)), nil)
 	})
 }

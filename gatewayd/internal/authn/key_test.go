@@ -105,18 +105,13 @@ func TestInheritedKeyIsNeverUsed(t *testing.T) {
 			c.failing.Store(true)
 			go c.g.RunKeys(t.Context())
 			c.expectAll(c.alice(t), t, errToken)
-			signers := []func(context.Context) (context.Context, error){c.logIn, c.lock}
-			for _, signer := range signers {
-				_, err := signer(t.Context())
-				if !errors.Is(err, rpctypes.ErrGRPCTimeout) {
-					t.Errorf("signing with the inherited key returned %v", err)
-				}
+			_, err := c.logIn(t.Context())
+			if !errors.Is(err, rpctypes.ErrGRPCTimeout) {
+				t.Errorf("a login with the inherited key returned %v", err)
 			}
 			time.AfterFunc(time.Second, func() { c.failing.Store(false) })
-			for _, signer := range signers {
-				ctx, _ := signer(t.Context())
-				c.expectAll(ctx, t, nil)
-			}
+			ctx, _ := c.logIn(t.Context())
+			c.expectAll(ctx, t, nil)
 			c.expectAll(c.alice(t), t, errToken)
 		})
 	}
@@ -152,6 +147,7 @@ func TestKeyIsReplacedAfterTheLastUpgrade(t *testing.T) {
 		early, _ := c.logIn(t.Context())
 		c.expectAll(early, t, nil)
 		open := c.g.openStream(early, c.first)
+		waitingLock, _ := c.lock(t.Context())
 
 		c.unheard.Store(true)
 		c.oldest.Store(version.TokenKey)
@@ -159,11 +155,14 @@ func TestKeyIsReplacedAfterTheLastUpgrade(t *testing.T) {
 		c.unheard.Store(false)
 		expectProposals(1)
 		c.expectAll(early, t, errToken)
+		c.expectAll(waitingLock, t, nil)
+		newCopyCluster(t, c.first.Secret, version.TokenKey-1).expectAll(waitingLock, t, errToken)
 		err := c.g.Watch(open, []byte("a"), nil)
 		if err != nil {
 			t.Errorf("a stream from before the replacement: %v", err)
 		}
 		_, _ = c.g.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "alice"})
+		c.expectAll(waitingLock, t, errToken)
 		err = c.g.Watch(open, []byte("a"), nil)
 		if !errors.Is(err, errToken) {
 			t.Errorf("the same stream after a change of the password: %v", err)

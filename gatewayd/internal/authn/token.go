@@ -20,11 +20,11 @@ import (
 // the others. The claims have no room for a nonce, because gateways of release 0.1.0 must accept
 // them. So serial selects one of several dozen equivalent encodings of the two numbers. An odd serial
 // gives the expiry an odd number of padding bytes.
-func sign(s *auth.State, u *auth.User, expiry time.Time, serial uint32) string {
+func sign(key []byte, u *auth.User, expiry time.Time, serial uint32) string {
 	claims, serial := padVarint(binary.AppendVarint(nil, unixCeil(expiry)), serial)
 	generation, _ := padVarint(binary.AppendUvarint(nil, u.Generation), serial)
 	claims = slices.Concat(claims, generation, u.Name)
-	return base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(s.Secret, claims))
+	return base64.RawURLEncoding.EncodeToString(claims) + "." + base64.RawURLEncoding.EncodeToString(signature(key, claims))
 }
 
 // padVarint lengthens a varint without changing its value. It takes the length from serial, and
@@ -62,15 +62,15 @@ func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string,
 		serial++
 	}
 	if g.JWT != nil {
-		return sign(s, u, now.Latest().Add(g.JWT.ttl), serial), nil // like a JWT, this token is never extended
+		return sign(s.Secret, u, now.Latest().Add(g.JWT.ttl), serial), nil // like a JWT, this token is never extended
 	}
-	token := sign(s, u, now.Earliest().Add(g.TokenTTL), serial)
+	token := sign(s.Secret, u, now.Earliest().Add(g.TokenTTL), serial)
 	t, ok := parseSigned(s, s.Secret, token)
 	registered := ok && g.register(ctx, t.id, now)
 	if registered {
 		return token, nil
 	}
-	return sign(s, u, now.Latest().Add(g.TokenTTL), serial), nil // this token depends on its signed expiry
+	return sign(s.Secret, u, now.Latest().Add(g.TokenTTL), serial), nil // this token depends on its signed expiry
 }
 
 // stream is the token state of a watch or keep-alive stream. A token that was valid when the stream
@@ -119,6 +119,9 @@ func (g *Guard) verify(ctx context.Context, s *auth.State, token string) (auth.C
 		key = g.trustedKey(s)
 	}
 	t, ok := parseSigned(s, key, token)
+	if !ok {
+		t, ok = parseSigned(s, g.passKey, token)
+	}
 	if !ok && g.JWT != nil {
 		return g.JWT.verify(token, in.opened.Wall)
 	}

@@ -41,7 +41,7 @@ func TestSignedTokens(t *testing.T) {
 		s     *auth.State
 		token string
 	}{
-		"expired":             {s, sign(s, s.Users["alice"], time.Now().Add(-time.Second), 0)},
+		"expired":             {s, sign(s.Secret, s.Users["alice"], time.Now().Add(-time.Second), 0)},
 		"another password":    {users(4), token},
 		"another secret":      {otherSecret, token},
 		"no such user":        {auth.New(), token},
