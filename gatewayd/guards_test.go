@@ -49,6 +49,7 @@ func TestOnlyTheWeakerOfTwoGatewaysIsReported(t *testing.T) {
 		"no names":             {mutual, allowed + "a", "client-cert-allowed-cn"},
 		"one name more":        {allowed + names(200), allowed + names(199), "client-cert-allowed-cn"},
 		"sampled names":        {allowed + names(2000), allowed + names(1000), "client-cert-allowed-cn"},
+		"beyond the sample":    {allowed + names(2001), allowed + names(2000), "client-cert-allowed-cn"},
 		"names without effect": {secure, secure + "--client-cert-allowed-cn=a", ""},
 		"TLS without effect":   {"", mutual + "--client-listen=http://localhost:1", ""},
 		"no TLS anywhere":      {"--client-listen=:1 --console-listen=:2 --client-http-listen=:3", "", ""},
@@ -71,6 +72,15 @@ func TestOnlyTheWeakerOfTwoGatewaysIsReported(t *testing.T) {
 		old := &logpb.Gateway{Name: "0.6.0", Settings: DefaultConfig().settings()}
 		if weakerFlags(old, strict)+weakerFlags(lax, old) != "" {
 			t.Errorf("%s: a gateway that publishes no guards is compared", name)
+		}
+		old.Separate = true
+		if (weakerFlags(old, strict) != "") != strings.HasPrefix(c.strict, allowed) {
+			t.Errorf("%s: got %q for a separate gateway of 0.6.0", name, weakerFlags(old, strict))
+		}
+		lax.Name = strict.Name
+		lax.ClientUrls = []string{"https://added:2379"}
+		if weakerFlags(lax, strict) != c.want {
+			t.Errorf("%s: got %q for a gateway with a member's name", name, weakerFlags(lax, strict))
 		}
 		if proto.Size(lax) > 4<<10 || strings.Contains(lax.String(), "tenant") {
 			t.Errorf("%s: the registration is too large or has a name: %v", name, lax)

@@ -45,6 +45,11 @@ func TestMemberLogsItsOpenPeerPortOnceAuthIsEnabled(t *testing.T) {
 	member.awaitLog(openPeerPort)
 }
 
+func TestGatewayWithClientCertificatesLogsAnOpenPeerPort(t *testing.T) {
+	t.Parallel()
+	startMember(t, newCertificates(t), "--listen-peer-urls=http://$public").addGateway(mutualTLS).awaitLog(openPeerPort)
+}
+
 func TestSeparateConsensusdPublishesItsOpenPort(t *testing.T) {
 	for host, open := range map[string]bool{"127.0.0.1": false, "0.0.0.0": true} {
 		t.Run(host, func(t *testing.T) {

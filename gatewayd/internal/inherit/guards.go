@@ -18,14 +18,14 @@ const (
 	setMax = 256
 )
 
-// Set returns the sorted hashes of the elements. It keeps the lowest setMax, so longer lists are compared by a sample.
+// Set returns the number of the elements and their sorted hashes. It keeps the lowest setMax hashes as a sample.
 func Set(elements ...string) string {
 	var hashes []string
 	for _, element := range elements {
 		hashes = append(hashes, fmt.Sprintf("%.4x", sha256.Sum256([]byte(element))))
 	}
 	hashes = slices.Compact(slices.Sorted(slices.Values(hashes)))
-	return strings.Join(hashes[:min(len(hashes), setMax)], " ")
+	return fmt.Sprintf("%08d %s", len(hashes), strings.Join(hashes[:min(len(hashes), setMax)], " "))
 }
 
 // exceeds reports whether a certainly has an element that b lacks. Unguarded has all elements.
@@ -33,8 +33,10 @@ func exceeds(a, b string) bool {
 	if a == b || b == Unguarded {
 		return false
 	}
-	others := strings.Fields(b)
-	return a == Unguarded || slices.ContainsFunc(strings.Fields(a), func(hash string) bool {
+	countA, sampleA, _ := strings.Cut(a, " ")
+	countB, sampleB, _ := strings.Cut(b, " ")
+	others := strings.Fields(sampleB)
+	return a == Unguarded || countA > countB || slices.ContainsFunc(strings.Fields(sampleA), func(hash string) bool {
 		at, found := slices.BinarySearch(others, hash)
 		return !found && at < setMax
 	})
@@ -66,7 +68,8 @@ func Weaknesses(g *logpb.Gateway, registered []*logpb.Gateway) map[string]string
 	for flag, consequence := range consequences {
 		var stricter []string
 		for _, other := range registered {
-			if other.Name != g.Name && isWeaker(flag, g, other) {
+			same := other.Name == g.Name && slices.Equal(other.ClientUrls, g.ClientUrls)
+			if !same && isWeaker(flag, g, other) {
 				stricter = append(stricter, Brief(other.Name))
 			}
 		}
@@ -77,13 +80,15 @@ func Weaknesses(g *logpb.Gateway, registered []*logpb.Gateway) map[string]string
 	return all
 }
 
-// isWeaker compares one guard. It returns false unless both gateways publish that guard.
+// isWeaker compares one guard. It returns false if either setting is unknown.
 func isWeaker(flag string, g, other *logpb.Gateway) bool {
 	own, ownKnown := g.Settings[GuardPrefix+flag]
 	theirs, theirsKnown := other.Settings[GuardPrefix+flag]
 	switch {
-	case !ownKnown || !theirsKnown || theirs == Unguarded:
+	case !theirsKnown || theirs == Unguarded:
 		return false
+	case !ownKnown: // up to release 0.6.0, only members have this flag
+		return g.Separate && flag == "client-cert-allowed-cn"
 	case flag == "client-crl-file" && own != Unguarded: // the only list of what is refused
 		return exceeds(theirs, own)
 	case flag == "host-whitelist" && exceeds(theirs, own): // each machine lists its own names

@@ -11,7 +11,7 @@ import (
 
 // Reporter logs the differences of the local gateway.
 type Reporter struct {
-	// Self needs Name, Separate and Settings.
+	// Self needs Name, ClientUrls, Separate and Settings.
 	Self *logpb.Gateway
 	Log  *slog.Logger
 

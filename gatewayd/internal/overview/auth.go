@@ -26,7 +26,7 @@ func warnOfOpenCluster(members []*gatewaypb.Member, all []answers) {
 // peerPortRisk returns a warning about a member that authenticates its clients but not its peers, or else "".
 func (s *Server) peerPortRisk(member *consensuspb.Status) string {
 	settings := member.GetClientSettings()
-	authenticates := (s.AuthEnabled != nil && s.AuthEnabled()) || settings["client-cert-auth"] == "true"
+	authenticates := (s.AuthEnabled != nil && s.AuthEnabled()) || s.RequiresCertificates || settings["client-cert-auth"] == "true"
 	if !authenticates || settings[consensus.OpenPeerPort] == "" {
 		return ""
 	}

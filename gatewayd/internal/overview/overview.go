@@ -47,6 +47,8 @@ type Server struct {
 	AuthEnabled func() bool
 	// AwaitLessor is the AwaitPrimary method of lease.Renewer.
 	AwaitLessor func(context.Context) error
+	// RequiresCertificates is true if the local gateway verifies client certificates.
+	RequiresCertificates bool
 	gatewaypb.UnimplementedOverviewServer
 
 	loggedRisk string // of LogOpenPeerPort
