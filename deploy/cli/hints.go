@@ -63,6 +63,8 @@ func withArgumentHint(cmd *cobra.Command, given []string, err error) error {
 
 // withFlagHint suggests the flags of cmd that are similar to an unknown flag, which may have only one dash.
 func withFlagHint(cmd *cobra.Command, unknown *pflag.NotExistError, err error) error {
+	withoutValue, _, _ := strings.Cut(err.Error(), "=") // the value may be a password
+	err = errors.New(withoutValue)
 	if !cmd.HasParent() {
 		return fmt.Errorf(`%w; a command must come first, such as "quartet up", or "quartet member" with etcd's flags`, err)
 	}

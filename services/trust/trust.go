@@ -105,7 +105,7 @@ func parse(content []byte) (bundle, error) {
 	for i, block := range blocks {
 		cert, err := x509.ParseCertificate(block)
 		if err != nil {
-			problem = cmp.Or(problem, fmt.Errorf("block %d is not a valid certificate; PKCS#12 and PKCS#7 are not supported: %w", i+1, err))
+			problem = cmp.Or(problem, fmt.Errorf("block %d is not a valid certificate; it may be a key, a revocation list, PKCS#12 or PKCS#7: %w", i+1, err))
 			continue
 		}
 		b.pool.AddCert(cert)

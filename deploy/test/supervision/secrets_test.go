@@ -261,3 +261,17 @@ func (s *search) checkFailures() {
 	fail("quartet status ADDR0 --cert=server.crt --key", key)
 	fail("quartet backup verify --from=backup --identity-file", s.read("age"))
 }
+
+func TestTypingMistakeRevealsNoSecret(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	for line, want := range map[string]string{
+		"quartet status -user=root:hunter2":               "did you mean --user",
+		lonelyGateway + "--nats=nats://u:hunter2,x@ADDR3": "percent-encode",
+	} {
+		out, _ := s.run(line)
+		if strings.Contains(out, "hunter2") || !strings.Contains(out, want) {
+			t.Errorf("%s: %s", line, out)
+		}
+	}
+}

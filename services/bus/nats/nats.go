@@ -140,7 +140,9 @@ func Connect(c Config) (*Bus, error) {
 	defer b.mu.Unlock()
 	conn, err := o.Connect()
 	if errors.As(err, new(*url.Error)) { // its text quotes the URL, and may quote a part of the password again
-		err = errors.New("a URL is malformed; check its port, and percent-encode special characters in its password")
+		all := strings.Join(b.config.URLs, ",") // a comma may have split a password
+		return nil, fmt.Errorf("connect to NATS at %s: a URL is malformed; check its port, and percent-encode special characters in its password",
+			all[strings.LastIndexByte(all, '@')+1:])
 	}
 	if err != nil {
 		return nil, fmt.Errorf("connect to NATS at %s: %w", b.Servers(), err)
