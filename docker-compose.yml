@@ -44,17 +44,13 @@ x-tls: &tls
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN:-}
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME:-}
 
-# An empty file covers each key that a container does not need. Replacing the key would uncover it, hence --keep-users.
-x-mounts:
-  volumes: [&certs "certs:/certs:ro", &no-ca-key "/dev/null:/certs/ca.key:ro", &no-root-key "/dev/null:/certs/user-root.key:ro"]
-
 x-bucket: &bucket
   AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
   AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
 
 x-backend: &backend
   <<: *daemon
-  volumes: [*certs, *no-ca-key, *no-root-key]
+  volumes: ["certs:/certs:ro"]
   networks: [daemons]
   depends_on: {check: {condition: service_completed_successfully}}
 
@@ -127,7 +123,7 @@ services:
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=gatewayd:2379",
       --health-check, --retry-delay=2s, *log-level]
     environment: *client
-    volumes: [*certs, *no-ca-key, "tmp:/tmp"]
+    volumes: ["certs:/certs:ro", "tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
     ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [clients, default]
@@ -183,7 +179,7 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: [*certs, *no-ca-key, "${QUARTET_BACKUP_DIR:-backups}:/data", ".:/clone:ro"]
+    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data", ".:/clone:ro"]
     network_mode: none
     depends_on: {certs: {condition: service_completed_successfully}}
 
@@ -206,7 +202,6 @@ services:
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
-    volumes: [*certs, *no-ca-key] # the recovery of root's password needs root's key
     networks: [daemons, bus, clients]
     depends_on: [consensusd-1, consensusd-2, consensusd-3, stored-1, stored-2, stored-3, leased-1, leased-2, leased-3]
     healthcheck: {<<: *ready, start_period: 2m}
@@ -214,11 +209,11 @@ services:
   consensusd-1:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
-    volumes: ["consensus-1:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["consensus-1:/data", "certs:/certs:ro"]
   stored-1:
     <<: *stored
     command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
-    volumes: ["store-1:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["store-1:/data", "certs:/certs:ro"]
   leased-1:
     <<: *leased
     command: [leased, "--consensus=consensusd-1:2480", "--store=stored-1:2481", "--seed=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
@@ -226,11 +221,11 @@ services:
   consensusd-2:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
-    volumes: ["consensus-2:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["consensus-2:/data", "certs:/certs:ro"]
   stored-2:
     <<: *stored
     command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
-    volumes: ["store-2:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["store-2:/data", "certs:/certs:ro"]
   leased-2:
     <<: *leased
     command: [leased, "--consensus=consensusd-2:2480", "--store=stored-2:2481", "--seed=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
@@ -238,11 +233,11 @@ services:
   consensusd-3:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
-    volumes: ["consensus-3:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["consensus-3:/data", "certs:/certs:ro"]
   stored-3:
     <<: *stored
     command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
-    volumes: ["store-3:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["store-3:/data", "certs:/certs:ro"]
   leased-3:
     <<: *leased
     command: [leased, "--consensus=consensusd-3:2480", "--store=stored-3:2481", "--seed=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
@@ -258,7 +253,7 @@ services:
     user: "65532:65532"
     build: &build {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"},
       labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
-    command: [certs, --dir=/certs, --keep-users, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
       "--hosts=single,member-1,member-2,member-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["certs:/certs"]
     read_only: true
@@ -273,7 +268,7 @@ services:
       "--listen-peer-urls=http://member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
     networks: {members: {}, peers: {aliases: [member-1.peers.internal]}}
-    volumes: ["member-1:/data", *certs, *no-ca-key]
+    volumes: ["member-1:/data", "certs:/certs:ro"]
 
   member-2:
     <<: *member
@@ -282,7 +277,7 @@ services:
       "--listen-peer-urls=http://member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
     networks: {members: {}, peers: {aliases: [member-2.peers.internal]}}
-    volumes: ["member-2:/data", *certs, *no-ca-key]
+    volumes: ["member-2:/data", "certs:/certs:ro"]
 
   member-3:
     <<: *member
@@ -291,7 +286,7 @@ services:
       "--listen-peer-urls=http://member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
     networks: {members: {}, peers: {aliases: [member-3.peers.internal]}}
-    volumes: ["member-3:/data", *certs, *no-ca-key]
+    volumes: ["member-3:/data", "certs:/certs:ro"]
 
   single:
     <<: *daemon
@@ -300,7 +295,7 @@ services:
     command: [compose-member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
-    volumes: ["single:/data", *certs, *no-ca-key]
+    volumes: ["single:/data", "certs:/certs:ro"]
     networks: [clients]
     working_dir: /data
     depends_on: {check-members: {condition: service_completed_successfully}}
@@ -315,7 +310,7 @@ services:
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379
-    volumes: ["${QUARTET_BACKUP_DIR:-backups}:/data", *certs, *no-ca-key, "tmp:/tmp"]
+    volumes: ["${QUARTET_BACKUP_DIR:-backups}:/data", "certs:/certs:ro", "tmp:/tmp"]
     working_dir: /tmp
     networks: [clients]
     depends_on: {gatewayd: {condition: service_healthy}}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +16,6 @@ import (
 // certsCommand returns the command that creates or renews the certificates of a cluster.
 func certsCommand() *cobra.Command {
 	dir, hosts, users := "./quartet-certs", []string{"127.0.0.1", "::1", "localhost"}, []string{"root"}
-	var keepUsers bool
 	cmd := &cobra.Command{
 		Use:   "certs",
 		Short: "Create a development CA and all certificates for a cluster",
@@ -43,24 +41,13 @@ The CA's private key is stored in the same directory, so use these certificates 
 			if len(hosts) == 0 {
 				return errors.New("--hosts is empty: list the host names and IP addresses for the certificates")
 			}
-			if keepUsers {
-				users = slices.DeleteFunc(users, func(user string) bool { return lastsAsLongAsCA(dir, "user-"+user) })
-			}
 			return makeCerts(cmd.OutOrStdout(), dir, hosts, users)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", dir, "directory for certificates and keys")
 	cmd.Flags().StringSliceVar(&hosts, "hosts", hosts, "comma-separated host names and IP addresses for which the certificates are valid")
 	cmd.Flags().StringSliceVar(&users, "users", users, "comma-separated users for which client certificates are issued")
-	cmd.Flags().BoolVar(&keepUsers, "keep-users", false, "keep each client certificate that expires with the CA, and its key")
 	return cmd
-}
-
-// lastsAsLongAsCA reports whether dir has a key pair of that name whose certificate expires with the CA's.
-func lastsAsLongAsCA(dir, name string) bool {
-	ca, caErr := tls.LoadX509KeyPair(filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key"))
-	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"))
-	return caErr == nil && err == nil && pair.Leaf.NotAfter.Equal(ca.Leaf.NotAfter) && pair.Leaf.CheckSignatureFrom(ca.Leaf) == nil
 }
 
 // issuedHosts returns the names of the server certificate in dir, or fallback if it cannot be read. Running servers

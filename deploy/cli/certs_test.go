@@ -3,7 +3,6 @@ package cli
 import (
 	"crypto/tls"
 	"io"
-	"os"
 	"path/filepath"
 	"testing"
 )
@@ -32,38 +31,5 @@ func TestCertsKeepTheirHostsUnlessOthersAreGiven(t *testing.T) {
 				t.Errorf("after %s, %s is valid for %v and %v", step.flag, name, pair.Leaf.DNSNames, pair.Leaf.IPAddresses)
 			}
 		}
-	}
-}
-
-func TestCertsKeepUsersUntilTheCAChanges(t *testing.T) {
-	t.Chdir(t.TempDir())
-	issue := func(flag string) string {
-		root := command()
-		root.SetOut(io.Discard)
-		root.SetArgs([]string{"certs", "--dir=.", flag})
-		err := root.Execute()
-		if err != nil {
-			t.Fatal(err)
-		}
-		key, err := os.ReadFile("user-root.key")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(key)
-	}
-	first := issue("--keep-users")
-	if issue("--keep-users") != first {
-		t.Error("--keep-users replaced the key")
-	}
-	second := issue("--keep-users=false")
-	if second == first {
-		t.Error("the key was kept without the flag")
-	}
-	err := os.Remove("ca.crt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if issue("--keep-users") == second {
-		t.Error("a certificate of the previous CA was kept")
 	}
 }

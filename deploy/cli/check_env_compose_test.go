@@ -254,18 +254,3 @@ func TestCheckEnvOfAnInclude(t *testing.T) {
 		t.Errorf("the check printed %s", out)
 	}
 }
-
-func TestComposeCoversTheKeysThatAServiceDoesNotNeed(t *testing.T) {
-	backend := regexp.MustCompile(`consensusd|stored|leased|nats`)
-	for prefix, path := range composeFiles {
-		for name, s := range readComposeFile(t, path) {
-			if name == prefix+"certs" || !strings.Contains(fmt.Sprint(s.Volumes), "certs:/") {
-				continue
-			}
-			covers := func(key string) bool { return slices.Contains(s.Volumes, "/dev/null:/certs/"+key+":ro") }
-			if !covers("ca.key") || covers("user-root.key") != backend.MatchString(name) {
-				t.Errorf("%s mounts %s", name, s.Volumes)
-			}
-		}
-	}
-}

@@ -34,15 +34,12 @@ x-tls: &tls
   QUARTET_GATEWAYD_CLIENT_CRL_FILE: ${QUARTET_GATEWAYD_CLIENT_CRL_FILE:-}
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN:-}
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME:-}
-# An empty file covers each key that a container does not need. Replacing the key would uncover it, hence --keep-users.
-x-mounts:
-  volumes: [&certs "quartet-certs:/certs:ro", &no-ca-key "/dev/null:/certs/ca.key:ro", &no-root-key "/dev/null:/certs/user-root.key:ro"]
 x-bucket: &bucket
   AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
   AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
 x-backend: &backend
   <<: *daemon
-  volumes: [*certs, *no-ca-key, *no-root-key]
+  volumes: ["quartet-certs:/certs:ro"]
   networks: [quartet-daemons]
   depends_on: {quartet-check: {condition: service_completed_successfully}}
 x-consensusd: &consensusd
@@ -108,7 +105,7 @@ services:
     <<: *daemon
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=quartet-gatewayd:2379", --health-check, --retry-delay=2s, *log-level]
     environment: *client
-    volumes: [*certs, *no-ca-key, "quartet-tmp:/tmp"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
     ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
     networks: [quartet-clients, default]
@@ -161,7 +158,7 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: [*certs, *no-ca-key, "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "../..:/clone:ro", "${PWD:-../../..}:/application:ro"]
+    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "../..:/clone:ro", "${PWD:-../../..}:/application:ro"]
     network_mode: none
     depends_on: {quartet-certs: {condition: service_completed_successfully}}
   quartet-check-members:
@@ -180,40 +177,39 @@ services:
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
-    volumes: [*certs, *no-ca-key] # the recovery of root's password needs root's key
     networks: [quartet-daemons, quartet-bus, quartet-clients]
     depends_on: [quartet-consensusd-1, quartet-consensusd-2, quartet-consensusd-3, quartet-stored-1, quartet-stored-2, quartet-stored-3, quartet-leased-1, quartet-leased-2, quartet-leased-3]
     healthcheck: {<<: *ready, start_period: 2m}
   quartet-consensusd-1:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-1:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["quartet-consensus-1:/data", "quartet-certs:/certs:ro"]
   quartet-stored-1:
     <<: *stored
     command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
-    volumes: ["quartet-store-1:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["quartet-store-1:/data", "quartet-certs:/certs:ro"]
   quartet-leased-1:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-1:2480", "--store=quartet-stored-1:2481", "--seed=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
   quartet-consensusd-2:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-2:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["quartet-consensus-2:/data", "quartet-certs:/certs:ro"]
   quartet-stored-2:
     <<: *stored
     command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
-    volumes: ["quartet-store-2:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["quartet-store-2:/data", "quartet-certs:/certs:ro"]
   quartet-leased-2:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-2:2480", "--store=quartet-stored-2:2481", "--seed=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
   quartet-consensusd-3:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-3:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["quartet-consensus-3:/data", "quartet-certs:/certs:ro"]
   quartet-stored-3:
     <<: *stored
     command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
-    volumes: ["quartet-store-3:/data", *certs, *no-ca-key, *no-root-key]
+    volumes: ["quartet-store-3:/data", "quartet-certs:/certs:ro"]
   quartet-leased-3:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-3:2480", "--store=quartet-stored-3:2481", "--seed=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
@@ -226,7 +222,7 @@ services:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
     build: &build {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}, labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
-    command: [certs, --dir=/certs, --keep-users, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=quartet-single,quartet-member-1,quartet-member-2,quartet-member-3", "--hosts=${QUARTET_HOSTS:-}"]
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=quartet-single,quartet-member-1,quartet-member-2,quartet-member-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["quartet-certs:/certs"]
     read_only: true
     network_mode: none
@@ -237,26 +233,26 @@ services:
     command: [compose-member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-1.peers.internal]}}
-    volumes: ["quartet-member-1:/data", *certs, *no-ca-key]
+    volumes: ["quartet-member-1:/data", "quartet-certs:/certs:ro"]
   quartet-member-2:
     <<: *member
     command: [compose-member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-2.peers.internal]}}
-    volumes: ["quartet-member-2:/data", *certs, *no-ca-key]
+    volumes: ["quartet-member-2:/data", "quartet-certs:/certs:ro"]
   quartet-member-3:
     <<: *member
     command: [compose-member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-3.peers.internal]}}
-    volumes: ["quartet-member-3:/data", *certs, *no-ca-key]
+    volumes: ["quartet-member-3:/data", "quartet-certs:/certs:ro"]
   quartet-single:
     <<: *daemon
     profiles: [quartet-single]
     build: *build
     command: [compose-member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
-    volumes: ["quartet-single:/data", *certs, *no-ca-key]
+    volumes: ["quartet-single:/data", "quartet-certs:/certs:ro"]
     networks: [quartet-clients]
     working_dir: /data
     depends_on: {quartet-check-members: {condition: service_completed_successfully}}
@@ -270,7 +266,7 @@ services:
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379
-    volumes: ["${QUARTET_BACKUP_DIR:-quartet-backups}:/data", *certs, *no-ca-key, "quartet-tmp:/tmp"]
+    volumes: ["${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
     working_dir: /tmp
     networks: [quartet-clients]
     depends_on: {quartet-gatewayd: {condition: service_healthy}}

@@ -99,7 +99,7 @@ func (r renamer) visit(node *yaml.Node, key string) {
 			r.visit(item, key)
 		}
 		extendCheck(node)
-	case node.Kind == yaml.AliasNode, isName && strings.HasPrefix(node.Value, "/"):
+	case node.Kind == yaml.AliasNode:
 	case node.Value == ".:/clone:ro":
 		node.Value = "../..:/clone:ro"
 	case isName && strings.HasPrefix(node.Value, "${"):

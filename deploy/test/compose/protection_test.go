@@ -25,13 +25,6 @@ func TestProtectedProfiles(t *testing.T) {
 	c.waitHealthy("backup")
 	c.requireProtected("quartet", "default", balancerPort)
 	c.docker("exec", c.container("backup"), "quartet", "health", "http://gatewayd:2381/metrics")
-	// The service certs has run several times since the store started.
-	for _, name := range []string{"ca", "user-root"} {
-		out := c.shell("! docker exec " + c.container("stored-1") + " quartet health 127.0.0.1:2481 --tls-cert=/certs/" + name + ".crt --tls-key=/certs/" + name + ".key")
-		if !strings.Contains(out, "PEM data in key input") {
-			t.Errorf("a store can read %s.key: %s", name, out)
-		}
-	}
 	c.compose("stop")
 
 	c.shell("! docker compose up --detach single")
