@@ -28,7 +28,7 @@ type generator struct {
 	// open has the open sessions, the quietest first. closed has the others, in the order of their closing.
 	open, closed []uint64
 	grantIndex   map[int64]uint64
-	// v2 is true if the log also has the commands of protocol 3.
+	// v2 is true if the log also has the commands of protocols 3 and 4.
 	v2 bool
 	// results has one element for each entry of the log.
 	results []entryResult
@@ -47,7 +47,7 @@ type decidedCommand struct {
 }
 
 // generate returns a generator that has written its log. Every fourth seed reaches the limit on sessions. The seeds
-// from 8 on also use protocol 3.
+// from 8 on also use protocols 3 and 4.
 func generate(t *testing.T, seed uint64) *generator {
 	g := &generator{world: newWorld(t, true), r: rand.New(rand.NewPCG(seed, 6)), grantIndex: make(map[int64]uint64)}
 	g.v2 = seed >= 8
@@ -135,6 +135,11 @@ func (g *generator) batch() *logpb.Batch {
 	}
 	if g.v2 && g.r.IntN(2) == 0 {
 		useV2(b)
+	}
+	if g.v2 && g.r.IntN(16) == 0 {
+		b.Needs = version.TokenKey
+		b.Commands[0].Kind = logpb.Command_TOKEN_KEY
+		b.Commands[0].Body = auth.NewKey(g.r.Uint64N(8))
 	}
 	return b
 }
