@@ -94,16 +94,16 @@ x-leased: &leased
 x-member: &member
   <<: *daemon
   profiles: [compact]
+  entrypoint: [/quartet, compose-member]
   # A member resolves the host of a peer URL to its alias on the network "peers", and opens its own peer port only there.
   dns_search: [peers.internal]
   dns_opt: ["ndots:1"]
   working_dir: /data
   depends_on: {check-members: {condition: service_completed_successfully}}
   healthcheck: *ready
-  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so most are empty by default.
+  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so these are empty by default.
   environment: &member-environment
     <<: [*client, *tls]
-    ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
@@ -186,7 +186,8 @@ services:
   check-members:
     <<: *check
     profiles: [compact, single]
-    command: [check-env, --members, --uid=65532, --backup-dir=/data]
+    command: [check-env, --members]
+    user: "65532:65532"
     depends_on: {check: {condition: service_completed_successfully}}
 
   gatewayd:
@@ -263,7 +264,7 @@ services:
   member-1:
     <<: *member
     build: *build
-    command: [compose-member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://member-1:2379", --adapt-client-urls,
       "--listen-peer-urls=http://member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
@@ -272,7 +273,7 @@ services:
 
   member-2:
     <<: *member
-    command: [compose-member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://member-2:2379", --adapt-client-urls,
       "--listen-peer-urls=http://member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
@@ -281,7 +282,7 @@ services:
 
   member-3:
     <<: *member
-    command: [compose-member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://member-3:2379", --adapt-client-urls,
       "--listen-peer-urls=http://member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
@@ -291,8 +292,9 @@ services:
   single:
     <<: *daemon
     profiles: [single]
+    entrypoint: [/quartet, compose-member]
     build: *build
-    command: [compose-member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["single:/data", "certs:/certs:ro"]

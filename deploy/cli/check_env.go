@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
+
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // rootPasswordBytesMax is the limit of bcrypt.
@@ -67,6 +69,9 @@ func checkEnvCommand() *cobra.Command {
 
 func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	c.warnings = cmd.ErrOrStderr()
+	if c.members { // the service "check" has done the rest
+		return c.checkBackupRuns()
+	}
 	c.readSettings()
 	if c.user != 0 {
 		err = errors.Join(syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
@@ -96,8 +101,13 @@ func (c *envCheck) warn(format string, args ...any) {
 	fmt.Fprintf(c.warnings, "warning: "+format+"\n", args...)
 }
 
-// checkTLS refuses incomplete TLS settings.
+// checkTLS refuses incomplete TLS settings, and an unusable revocation list.
 func checkTLS() (err error) {
+	const list = "QUARTET_GATEWAYD_CLIENT_CRL_FILE"
+	_, unusable := trust.ReadRevocations(os.Getenv(list))
+	if unusable != nil && isOn(list) && !isIgnored(list) {
+		err = fmt.Errorf("%s: %w; every client would be rejected", list, unusable)
+	}
 	for _, names := range tlsNeeds {
 		for _, needed := range names[1:] {
 			if isOn(names[0]) && !isOn(needed) && !isIgnored(names[0]) {

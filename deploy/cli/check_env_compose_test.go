@@ -23,8 +23,8 @@ import (
 var composeFiles = map[string]string{"": "../../docker-compose.yml", "quartet-": "../docker/include.yml"}
 
 type composeService struct {
-	Command, Volumes []string
-	Environment      map[string]string
+	Command, Entrypoint, Volumes []string
+	Environment                  map[string]string
 }
 
 func readComposeText(t *testing.T, path string) string {
@@ -158,8 +158,8 @@ func TestProtectionsReachEachProfile(t *testing.T) {
 
 func (s composeService) requireSetting(t *testing.T, variable, flag, value string) {
 	args := slices.DeleteFunc(s.enter(t, variable+"="+value), func(arg string) bool { return strings.Contains(arg, "peer") || strings.Contains(arg, "initial") })
-	if args[0] == "compose-member" {
-		args[0] = "member"
+	if slices.Contains(s.Entrypoint, "compose-member") {
+		t.Setenv("ETCD_LISTEN_METRICS_URLS", "")
 		t.Setenv(settings.VariableName("ETCD_", flag), "") // restores the variable afterwards
 		err := adaptComposeMember(args)
 		if err != nil || strings.Contains(fmt.Sprint(args), "http://") == (flag == "cert-file") {
@@ -206,6 +206,19 @@ func TestCheckEnvFile(t *testing.T) {
 		{env: "A=\n  export QUARTET_ROOT_PASWORD = 'hunter2' # note", refusal: password},
 		{env: "QUARTET_ROOT_PASWORD=#hunter2", refusal: password},
 		{env: "QUARTET_ROOT_PASSWORD_FILE=/run/secrets/root", refusal: password},
+		{env: "QUARTET_ROOT_PASWD=hunter2", refusal: password},
+		{env: "QUARTET_PASWORD=hunter2", refusal: password},
+		{env: "QUARTET_ROOT_SECRET=hunter2", refusal: password},
+		{env: "ETCD_ROOT_PWD=hunter2", refusal: password},
+		{env: "ETCD_AUTH_ENABLED=true", refusal: password},
+		{env: "ETCD_ROOT_PASSWORD=hunter2", override: "ETCDCTL_USER: root:${ETCD_ROOT_PASSWORD}", refusal: password},
+		{env: "ETCD_ROOT_PASSWORD=hunter2", override: "QUARTET_GATEWAYD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD}"},
+		{env: "QUARTET_GATEWAYD_ROOT_PASSWORD=hunter2", override: "PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}", refusal: password},
+		{env: "QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_NAMES=a", refusal: "ALLOWED_CN"},
+		{env: "QUARTET_GATEWAYD_TLS_VERSION=TLS1.3", refusal: "TLS_MIN_VERSION"},
+		{env: "QUARTET_CLIENT_CERT_FILE=a", refusal: "TRUSTED_CA_FILE"},
+		{env: "QUARTET_GATEWAYD_CLIENT_CRL_FILE=absent", refusal: "every client would be rejected"},
+		{env: " QUARTET_ROOT_PASSWORD=${UNSET:-}\nPW=QUARTET_hunter2=="},
 		{env: "QUARTET_ENABLE_AUTH=yes", refusal: password},
 		{env: "QUARTET_ROOT_PASSWORD: hunter2", refusal: skipped},
 		{env: "QUARTET_ROOT_PASSWORD hunter2", refusal: skipped},

@@ -17,7 +17,7 @@ var envLine = regexp.MustCompile(`(?m)(?:^|\r)[\pZ\t\x{feff}]*(?i:export\s+|set\
 	`(?:[ \t]+#|[ \t]*(?:"((?:\\.|[^"])*)"|'([^']*)'|(\S*)))`)
 
 // joinedLine matches a setting that was appended to a file without a final line break.
-var joinedLine = regexp.MustCompile(`(?m)^([^#\n]*=[^#\n]*?)(QUARTET_\w+=)`)
+var joinedLine = regexp.MustCompile(`(?m)^([^#\n]*=[^#\n]*?)(QUARTET_[A-Z0-9_]+=)`)
 
 // readSettings reads the environment, and .env and the override files in each directory. Only the files show a misspelled
 // name, because Compose 1.29 has no optional env_file.

@@ -24,14 +24,14 @@ var protections = []protection{
 	{"", "AUTH_TOKEN AUTH_TOKEN_TTL BCRYPT_COST CIPHER_SUITES CORS HOST_WHITELIST TLS_MAX_VERSION WITHOUT_JSON PEER_AUTO_TLS PEER_CERT_FILE " +
 		"PEER_KEY_FILE PEER_CRL_FILE PEER_TRUSTED_CA_FILE PEER_CLIENT_CERT_AUTH PEER_CERT_ALLOWED_CN PEER_CERT_ALLOWED_HOSTNAME", "ENCRYPT|JWT|CIPHER|PEER_TLS"},
 	{"QUARTET_GATEWAYD_CLIENT_CRL_FILE", "", "CRL"},
-	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN", "", "ALLOWED_CN"},
+	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN", "", "ALLOWED_(CN|NAME)|_CN$"},
 	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME", "", "ALLOWED_HOST"},
-	{"QUARTET_GATEWAYD_TRUSTED_CA_FILE", "", "TRUSTED_CA|CLIENT_CA(_|$)"},
+	{"QUARTET_GATEWAYD_TRUSTED_CA_FILE", "CLIENT_CERT_FILE CLIENT_CA_FILE", "(TRUSTED|CLIENT|GATEWAYD)_CA(_|$)"},
 	{"QUARTET_GATEWAYD_CLIENT_CERT_AUTH", "", "CLIENT_CERT|(CERT|CLIENT)_AUTH|MTLS"},
-	{"QUARTET_GATEWAYD_TLS_MIN_VERSION", "", "TLS_MIN|MIN_TLS"},
+	{"QUARTET_GATEWAYD_TLS_MIN_VERSION", "", "TLS_MIN|MIN_TLS|TLS_VERSION"},
 	{"QUARTET_GATEWAYD_KEY_FILE", "", "(TLS|GATEWAYD)_KEY$"},
 	{"QUARTET_GATEWAYD_CERT_FILE", "AUTO_TLS", "_(TLS|SSL|HTTPS|CERT)"},
-	{"QUARTET_ROOT_PASSWORD", "ROOT_PASSWORD_FILE", "_(PASS(W|$)|PWD?$|AUTH(_|ENT|$))"},
+	{"QUARTET_ROOT_PASSWORD", "ROOT_PASSWORD_FILE ROOT_PASS ROOT_PWD AUTH_ENABLED ENABLE_AUTH", "_(ROOT_?(PAS|PW|SECRET)|PAS+(W|$)|PWD?$|AUTH(_|ENT|$))"},
 	{"QUARTET_AUDIT_LOG_FILE", "", "AUDIT"},
 	{"QUARTET_BACKUP_URL", "", "BACKUP_(TO$|BUCKET|S3)"},
 	{"QUARTET_BACKUP_DIR", "", "BACKUP_(PATH|DIR)|BACKUPS?(_ENABLED?)?$"},
@@ -44,7 +44,7 @@ var (
 		QUARTET_ENGINE_1 QUARTET_ENGINE_2 QUARTET_ENGINE_3 QUARTET_AUTO_COMPACTION_MODE QUARTET_AUTO_COMPACTION_RETENTION QUARTET_BACKUP_KEY_ID
 		QUARTET_BACKUP_SECRET QUARTET_TLS_CA QUARTET_TLS_CLIENT_CERT QUARTET_TLS_CLIENT_KEY QUARTET_ENV_FILE QUARTET_CHECK_IGNORE`)
 	namePrefix = regexp.MustCompile(`^(QUARTET_|ETCD_|GATEWAYD_)+(GATEWAY_|MEMBER_|SINGLE_|COMPACT_|UP_)?`)
-	offValue   = regexp.MustCompile(`^(?i:|0|f|false|n|no|off)$`)
+	offValue   = regexp.MustCompile(`^(?i:|0|f|false|n|no|off|none|disabled|\$\{\w+:?-(|false)\})$`)
 )
 
 // checkNames refuses each setting that asks for a protection that is off, and warns about Quartet's other unused names.
@@ -55,12 +55,16 @@ func (c *envCheck) checkNames() (err error) {
 		own := strings.HasPrefix(standard, "QUARTET_")
 		right, protects := findProtection(standard, own)
 		missing := protects && !offValue.MatchString(c.settings[name]) && !isOn(right)
+		use := `(?m)^[^#\n]*\b`
+		if right != "" { // an application's use of the variable protects nothing
+			use += `QUARTET_(GATEWAYD|MEMBER)_\w+[:=][ "']*\$\{?`
+		}
 		switch {
 		case isIgnored(name), slices.Contains(otherVariables, name):
 		case name == right && missing:
 			err = errors.Join(err, fmt.Errorf("%s: Compose did not pass on the file's value; check the line's syntax and quotes, "+
 				"the shell's variables, --env-file, and env_file in an include", name))
-		case name == right, regexp.MustCompile(`(?m)^[^#\n]*\b` + regexp.QuoteMeta(name) + `\b`).MatchString(c.overrides):
+		case name == right, regexp.MustCompile(use + regexp.QuoteMeta(name) + `\b`).MatchString(c.overrides):
 		case missing && right == "":
 			err = errors.Join(err, fmt.Errorf("%s has no effect: no variable offers this protection, so configure it in an override file", name))
 		case missing:

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,41 +12,52 @@ import (
 	"github.com/quartet-kv/quartet/services/settings"
 )
 
-// composeMemberCommand starts "quartet member" with the settings that docker-compose.yml cannot compute.
+// composeMemberCommand is the entrypoint of the members in docker-compose.yml, so it also applies to an overridden command.
 func composeMemberCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:                "compose-member",
-		Short:              "Run a member of docker-compose.yml",
-		Hidden:             true,
-		DisableFlagParsing: true,
+		Use: "compose-member", Short: "Run a command with the settings that docker-compose.yml cannot compute", Hidden: true, DisableFlagParsing: true,
 		RunE: func(_ *cobra.Command, args []string) error {
 			err := adaptComposeMember(args)
 			if err != nil {
 				return err
 			}
-			return become(append([]string{os.Args[0], "member"}, args...))
+			return become(append([]string{os.Args[0]}, args...))
 		},
 	}
 }
 
 // adaptComposeMember gives the gateways' TLS variables etcd's names, and rewrites args. With a certificate, the client URLs
-// use https. The host name of the peer listener becomes its IP address, so the port is open on only that network.
+// use https. The alias of the peer listener becomes its IP address, so the port is open on only that network.
 func adaptComposeMember(args []string) error {
+	const metricsVariable = "ETCD_LISTEN_METRICS_URLS"
 	for name, value := range settings.Variables(os.Environ(), "QUARTET_GATEWAYD_") {
 		_ = os.Setenv(strings.Replace(name, "QUARTET_GATEWAYD_", "ETCD_", 1), value) // it fails only for what no environment holds
 	}
+	_ = os.Setenv(metricsVariable, withHealthURL(os.Getenv(metricsVariable)))
+	previous := slices.Concat([]string{""}, args)
 	for i, arg := range args {
-		if strings.Contains(arg, "-client-urls=") && os.Getenv("ETCD_CERT_FILE") != "" {
+		isValueOf := func(flag string) bool { return strings.Contains(arg, flag+"=") || strings.HasSuffix(previous[i], flag) }
+		switch before, host, _ := strings.Cut(arg, "http://"); {
+		case isValueOf("-client-urls") && isOn("QUARTET_GATEWAYD_CERT_FILE"):
 			args[i] = strings.ReplaceAll(arg, "http://", "https://")
-		}
-		host, isPeer := strings.CutPrefix(arg, "--listen-peer-urls=http://")
-		if isPeer {
+		case isValueOf("-listen-metrics-urls"):
+			args[i] = withHealthURL(arg)
+			_ = os.Unsetenv(metricsVariable)
+		case isValueOf("-listen-peer-urls") && strings.Contains(host, ".peers."):
 			addr, err := net.ResolveTCPAddr("tcp", host)
 			if err != nil {
 				return fmt.Errorf("%s: %w", arg, err)
 			}
-			args[i] = "--listen-peer-urls=http://" + addr.String()
+			args[i] = before + "http://" + addr.String()
 		}
 	}
 	return nil
+}
+
+// withHealthURL adds the port of the container's health check, which needs no certificate, to a list of URLs.
+func withHealthURL(urls string) string {
+	if strings.Contains(urls+",", ":2381,") {
+		return urls
+	}
+	return strings.TrimPrefix(urls+",http://127.0.0.1:2381", ",")
 }

@@ -79,16 +79,16 @@ x-leased: &leased
 x-member: &member
   <<: *daemon
   profiles: [quartet-compact]
+  entrypoint: [/quartet, compose-member]
   # A member resolves the host of a peer URL to its alias on the network "peers", and opens its own peer port only there.
   dns_search: [peers.internal]
   dns_opt: ["ndots:1"]
   working_dir: /data
   depends_on: {quartet-check-members: {condition: service_completed_successfully}}
   healthcheck: *ready
-  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so most are empty by default.
+  # A member refuses to start if an ETCD_ variable has a value and its flag is given too, so these are empty by default.
   environment: &member-environment
     <<: [*client, *tls]
-    ETCD_LISTEN_METRICS_URLS: http://127.0.0.1:2381
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
@@ -132,7 +132,7 @@ services:
     restart: "no"
     user: "0:0"
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
-    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, "--prefix=quartet-", "--dirs=/application"]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, "--prefix=quartet-", "--dirs=/parent,/application"]
     environment:
       <<: [*bucket, *tls]
       COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
@@ -158,13 +158,14 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "../..:/clone:ro", "${PWD:-../../..}:/application:ro"]
+    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "../..:/clone:ro", "../../..:/parent:ro", "${PWD:-../../..}:/application:ro"]
     network_mode: none
     depends_on: {quartet-certs: {condition: service_completed_successfully}}
   quartet-check-members:
     <<: *check
     profiles: [quartet-compact, quartet-single]
-    command: [check-env, --members, --uid=65532, --backup-dir=/data, "--prefix=quartet-"]
+    command: [check-env, --members, "--prefix=quartet-"]
+    user: "65532:65532"
     depends_on: {quartet-check: {condition: service_completed_successfully}}
   quartet-gatewayd:
     <<: *backend
@@ -230,27 +231,28 @@ services:
   quartet-member-1:
     <<: *member
     build: *build
-    command: [compose-member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
+    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-1.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-1.peers.internal]}}
     volumes: ["quartet-member-1:/data", "quartet-certs:/certs:ro"]
   quartet-member-2:
     <<: *member
-    command: [compose-member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
+    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-2.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-2.peers.internal]}}
     volumes: ["quartet-member-2:/data", "quartet-certs:/certs:ro"]
   quartet-member-3:
     <<: *member
-    command: [compose-member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
+    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://quartet-member-3.peers.internal.:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-3.peers.internal]}}
     volumes: ["quartet-member-3:/data", "quartet-certs:/certs:ro"]
   quartet-single:
     <<: *daemon
     profiles: [quartet-single]
+    entrypoint: [/quartet, compose-member]
     build: *build
-    command: [compose-member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
+    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["quartet-single:/data", "quartet-certs:/certs:ro"]
     networks: [quartet-clients]

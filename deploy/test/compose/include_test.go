@@ -119,13 +119,16 @@ func (r renamer) visit(node *yaml.Node, key string) {
 }
 
 // extendCheck lets the check read the application's .env too, whose variables Compose also uses for an included file.
+// Compose does not reveal that file's directory, so the check reads the clone's parent and the working directory.
 func extendCheck(list *yaml.Node) {
 	additions := map[string]string{
-		"../..:/clone:ro": "${PWD:-../../..}:/application:ro", "--dirs=/clone": "--dirs=/application", "check-env": "--prefix=quartet-",
+		"../..:/clone:ro": "../../..:/parent:ro ${PWD:-../../..}:/application:ro",
+		"--dirs=/clone":   "--dirs=/parent,/application",
+		"check-env":       "--prefix=quartet-",
 	}
 	for _, item := range list.Content {
-		if additions[item.Value] != "" {
-			list.Content = append(list.Content, &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: additions[item.Value]})
+		for addition := range strings.FieldsSeq(additions[item.Value]) {
+			list.Content = append(list.Content, &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: addition})
 		}
 	}
 }
