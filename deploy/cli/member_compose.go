@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -34,16 +33,19 @@ func adaptComposeMember(args []string) error {
 		_ = os.Setenv(strings.Replace(name, "QUARTET_GATEWAYD_", "ETCD_", 1), value) // it fails only for what no environment holds
 	}
 	_ = os.Setenv(metricsVariable, withHealthURL(os.Getenv(metricsVariable)))
-	previous := slices.Concat([]string{""}, args)
+	var flag string // to which the argument belongs
 	for i, arg := range args {
-		isValueOf := func(flag string) bool { return strings.Contains(arg, flag+"=") || strings.HasSuffix(previous[i], flag) }
+		if strings.HasPrefix(arg, "-") {
+			flag, _, _ = strings.Cut(arg, "=")
+		}
 		switch before, host, _ := strings.Cut(arg, "http://"); {
-		case isValueOf("-client-urls") && isOn("QUARTET_GATEWAYD_CERT_FILE"):
+		case arg == flag:
+		case strings.HasSuffix(flag, "-client-urls") && isOn("QUARTET_GATEWAYD_CERT_FILE"):
 			args[i] = strings.ReplaceAll(arg, "http://", "https://")
-		case isValueOf("-listen-metrics-urls"):
+		case strings.HasSuffix(flag, "-listen-metrics-urls"):
 			args[i] = withHealthURL(arg)
 			_ = os.Unsetenv(metricsVariable)
-		case isValueOf("-listen-peer-urls") && strings.Contains(host, ".peers."):
+		case strings.HasSuffix(flag, "-listen-peer-urls") && strings.Contains(host, ".peers."):
 			addr, err := net.ResolveTCPAddr("tcp", host)
 			if err != nil {
 				return fmt.Errorf("%s: %w", arg, err)

@@ -13,6 +13,7 @@ func TestComposeAdaptsAnOverriddenMember(t *testing.T) {
 	for _, c := range []struct{ args, metrics, wantArgs, wantMetrics string }{
 		{"--listen-client-urls http://a:1 --name http://b", "", "--listen-client-urls https://a:1 --name http://b", health},
 		{"--listen-peer-urls=http://a:1,http://b:1", "http://a:2", "--listen-peer-urls=http://a:1,http://b:1", "http://a:2," + health},
+		{"--adapt-client-urls --listen-peer-urls=http://a:1", "", "--adapt-client-urls --listen-peer-urls=http://a:1", health},
 		{"--listen-metrics-urls=http://0.0.0.0:2381", "", "--listen-metrics-urls=http://0.0.0.0:2381", ""},
 		{"--listen-metrics-urls http://a:23810", "", "--listen-metrics-urls http://a:23810," + health, ""},
 	} {
