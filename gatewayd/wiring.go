@@ -142,7 +142,8 @@ func newMonitor(c Config, d Deps, b backend, s services, edge *rpc.Edge) *health
 	})
 }
 
-// wireExchange returns the loop that reports the gateway's state and load, and acts on the other gateways.
+// wireExchange returns the loop that reports the gateway's state and load, and acts on the other gateways. The loop also
+// publishes the guards again after a change of the CA file or the revocation list, and logs an open peer port.
 func wireExchange(c Config, d Deps, s services, edge *rpc.Edge, binding *identity.Binding, changes *feed.Feed) func(context.Context) error {
 	self := binding.Row()
 	differences := inherit.Reporter{Self: self, Log: d.Log}

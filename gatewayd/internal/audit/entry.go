@@ -73,7 +73,7 @@ func describe(r *request.Record) (entry, bool) {
 		return e, false
 	}
 	e.Time, e.Client, e.User, e.Method = time.Now().UTC(), r.Client, text(r.User()), path.Base(r.Method)
-	e.Certificate = text(r.Certificate)
+	e.Certificate = text(r.Certificate())
 	e.Error = text(status.Convert(r.Err).Message())
 	return e, true
 }

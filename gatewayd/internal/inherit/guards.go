@@ -80,7 +80,7 @@ func Weaknesses(g *logpb.Gateway, registered []*logpb.Gateway) map[string]string
 	return all
 }
 
-// isWeaker compares one guard. It returns false if either setting is unknown.
+// isWeaker reports whether one guard of g is known to admit more than that of other.
 func isWeaker(flag string, g, other *logpb.Gateway) bool {
 	own, ownKnown := g.Settings[GuardPrefix+flag]
 	theirs, theirsKnown := other.Settings[GuardPrefix+flag]

@@ -1,6 +1,7 @@
 package request
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 
@@ -12,6 +13,9 @@ import (
 // CertificateKey carries the result of Certificate in a call of the gateway to itself. Only the last value counts, so
 // the gateway must append its value, even if empty, to any metadata that comes from the client.
 const CertificateKey = "quartet-client-certificate-bin"
+
+// Certificate names the client's verified certificate. It locks the TLS connection, so only the audit log calls it.
+func (r *Record) Certificate() string { return Certificate(cmp.Or(r.call, context.Background())) }
 
 // Certificate names the verified client certificate of a gRPC call or an HTTP request, or returns "" without one.
 func Certificate(ctx context.Context) string {

@@ -36,8 +36,8 @@ type Record struct {
 	Method string
 	// Client is the address of the client's connection, also for JSON requests, locks and the console.
 	Client string
-	// Certificate names the client's verified certificate, which need not be the user.
-	Certificate string
+	// call is the context of the RPC, or nil.
+	call context.Context
 	// Deadline is the client's deadline, or zero. The contexts of the handlers often end earlier.
 	Deadline time.Time
 
@@ -67,7 +67,7 @@ type recordKey struct{}
 
 // Begin returns the Record of a new RPC, and a context that holds it.
 func Begin(ctx context.Context, method, client string) (context.Context, *Record) {
-	r := &Record{Method: method, Client: client, Certificate: Certificate(ctx)}
+	r := &Record{Method: method, Client: client, call: ctx}
 	r.Deadline, _ = ctx.Deadline()
 	r.lapped.Store(int64(time.Since(origin)))
 	return context.WithValue(ctx, recordKey{}, r), r
