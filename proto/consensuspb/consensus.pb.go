@@ -1637,7 +1637,11 @@ type Status struct {
 	// Slowest_write is the longest recent write to the member's log, in nanoseconds. Release 0.4.0 and older leave it 0.
 	SlowestWrite int64 `protobuf:"varint,32,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
-	Certificates  map[string]int64 `protobuf:"bytes,33,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Certificates map[string]int64 `protobuf:"bytes,33,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Log_shortage continues a sentence about a member whose log is short of space. Only GetStatus sets it and the next field.
+	LogShortage string `protobuf:"bytes,34,opt,name=log_shortage,json=logShortage,proto3" json:"log_shortage,omitempty"`
+	// Write_stall is why this leader has been unable to commit writes for some seconds.
+	WriteStall    string `protobuf:"bytes,35,opt,name=write_stall,json=writeStall,proto3" json:"write_stall,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1901,6 +1905,20 @@ func (x *Status) GetCertificates() map[string]int64 {
 		return x.Certificates
 	}
 	return nil
+}
+
+func (x *Status) GetLogShortage() string {
+	if x != nil {
+		return x.LogShortage
+	}
+	return ""
+}
+
+func (x *Status) GetWriteStall() string {
+	if x != nil {
+		return x.WriteStall
+	}
+	return ""
 }
 
 // Member is one row of the membership, which lives in the log and nowhere else.
@@ -2435,7 +2453,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xa8\v\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xec\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2471,7 +2489,10 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x0fclient_settings\x18\x1e \x03(\v20.quartet.consensus.v1.Status.ClientSettingsEntryR\x0eclientSettings\x12*\n" +
 	"\x11payload_bytes_max\x18\x1f \x01(\x03R\x0fpayloadBytesMax\x12#\n" +
 	"\rslowest_write\x18  \x01(\x03R\fslowestWrite\x12R\n" +
-	"\fcertificates\x18! \x03(\v2..quartet.consensus.v1.Status.CertificatesEntryR\fcertificates\x1a8\n" +
+	"\fcertificates\x18! \x03(\v2..quartet.consensus.v1.Status.CertificatesEntryR\fcertificates\x12!\n" +
+	"\flog_shortage\x18\" \x01(\tR\vlogShortage\x12\x1f\n" +
+	"\vwrite_stall\x18# \x01(\tR\n" +
+	"writeStall\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +

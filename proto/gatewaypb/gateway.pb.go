@@ -87,8 +87,10 @@ type Cluster struct {
 	Outages   []*Outage `protobuf:"bytes,12,rep,name=outages,proto3" json:"outages,omitempty"`
 	// Certificates_expire is the Unix time at which the first certificate in use expires; 0 if no daemon reports one.
 	CertificatesExpire int64 `protobuf:"varint,13,opt,name=certificates_expire,json=certificatesExpire,proto3" json:"certificates_expire,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Findings is sorted by severity, the worst first. Releases up to 0.6.0 send none.
+	Findings      []*Finding `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -212,6 +214,94 @@ func (x *Cluster) GetCertificatesExpire() int64 {
 	return 0
 }
 
+func (x *Cluster) GetFindings() []*Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+// Finding is one fact about the cluster's health.
+type Finding struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Severity is page if requests fail, ticket if the cluster has lost redundancy or will stop by itself,
+	// warning for a risk in the configuration, and otherwise info.
+	Severity string `protobuf:"bytes,1,opt,name=severity,proto3" json:"severity,omitempty"`
+	// Kind is one word that classifies the finding.
+	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// Subject names the affected part, such as "member m1".
+	Subject       string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	Detail        string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	Remedy        string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Finding) Reset() {
+	*x = Finding{}
+	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Finding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Finding) ProtoMessage() {}
+
+func (x *Finding) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Finding.ProtoReflect.Descriptor instead.
+func (*Finding) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Finding) GetSeverity() string {
+	if x != nil {
+		return x.Severity
+	}
+	return ""
+}
+
+func (x *Finding) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *Finding) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *Finding) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
+func (x *Finding) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
 // Outage is a failed process that belongs to no member, or the lack of a primary lessor.
 type Outage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -227,7 +317,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -239,7 +329,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -252,7 +342,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{2}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Outage) GetProcess() string {
@@ -329,7 +419,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -341,7 +431,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -354,7 +444,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{3}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Member) GetId() string {
@@ -559,7 +649,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -571,7 +661,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -584,7 +674,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{4}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Gateway) GetName() string {
@@ -644,7 +734,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
 	"GetRequest\x12\x1f\n" +
 	"\vallow_stale\x18\x01 \x01(\bR\n" +
-	"allowStale\"\xc4\x03\n" +
+	"allowStale\"\xfd\x03\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -659,7 +749,14 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	" \x01(\tR\x06advice\x12\x1c\n" +
 	"\tcollected\x18\v \x01(\x03R\tcollected\x124\n" +
 	"\aoutages\x18\f \x03(\v2\x1a.quartet.gateway.v1.OutageR\aoutages\x12/\n" +
-	"\x13certificates_expire\x18\r \x01(\x03R\x12certificatesExpire\"N\n" +
+	"\x13certificates_expire\x18\r \x01(\x03R\x12certificatesExpire\x127\n" +
+	"\bfindings\x18\x0e \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\"\x83\x01\n" +
+	"\aFinding\x12\x1a\n" +
+	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
+	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x16\n" +
+	"\x06remedy\x18\x05 \x01(\tR\x06remedy\"N\n" +
 	"\x06Outage\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -722,27 +819,29 @@ func file_gatewaypb_gateway_proto_rawDescGZIP() []byte {
 	return file_gatewaypb_gateway_proto_rawDescData
 }
 
-var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_gatewaypb_gateway_proto_goTypes = []any{
 	(*GetRequest)(nil),  // 0: quartet.gateway.v1.GetRequest
 	(*Cluster)(nil),     // 1: quartet.gateway.v1.Cluster
-	(*Outage)(nil),      // 2: quartet.gateway.v1.Outage
-	(*Member)(nil),      // 3: quartet.gateway.v1.Member
-	(*Gateway)(nil),     // 4: quartet.gateway.v1.Gateway
-	(*GatewayLoad)(nil), // 5: quartet.gateway.v1.GatewayLoad
+	(*Finding)(nil),     // 2: quartet.gateway.v1.Finding
+	(*Outage)(nil),      // 3: quartet.gateway.v1.Outage
+	(*Member)(nil),      // 4: quartet.gateway.v1.Member
+	(*Gateway)(nil),     // 5: quartet.gateway.v1.Gateway
+	(*GatewayLoad)(nil), // 6: quartet.gateway.v1.GatewayLoad
 }
 var file_gatewaypb_gateway_proto_depIdxs = []int32{
-	3, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
-	4, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
-	2, // 2: quartet.gateway.v1.Cluster.outages:type_name -> quartet.gateway.v1.Outage
-	5, // 3: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
-	0, // 4: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
-	1, // 5: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
-	5, // [5:6] is the sub-list for method output_type
-	4, // [4:5] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	4, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
+	5, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
+	3, // 2: quartet.gateway.v1.Cluster.outages:type_name -> quartet.gateway.v1.Outage
+	2, // 3: quartet.gateway.v1.Cluster.findings:type_name -> quartet.gateway.v1.Finding
+	6, // 4: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
+	0, // 5: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
+	1, // 6: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
+	6, // [6:7] is the sub-list for method output_type
+	5, // [5:6] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_gateway_proto_init() }
@@ -757,7 +856,7 @@ func file_gatewaypb_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_gateway_proto_rawDesc), len(file_gatewaypb_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -49,6 +49,8 @@ type Server struct {
 	AwaitLessor func(context.Context) error
 	// RequiresCertificates is true if the local gateway verifies client certificates.
 	RequiresCertificates bool
+	// BackupFile is the file in which a backup records its progress, or "".
+	BackupFile string
 	gatewaypb.UnimplementedOverviewServer
 
 	loggedRisk string // of LogOpenPeerPort
@@ -113,6 +115,7 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 	for _, g := range summary.Gateways {
 		g.Load = load.Totals(g.Name, reports.Loads[g.Name])
 	}
+	summary.Findings = append(wiringFindings(view, all), s.backupFindings()...)
 	return summary
 }
 
