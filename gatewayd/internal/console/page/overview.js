@@ -4,17 +4,9 @@ import { status } from './cluster.js'
 import { el, refill } from './dom.js'
 import { count, duration, number, plural, size, time } from './format.js'
 import { health, isVoter, trouble } from './health.js'
-import { Plot } from './plot.js'
+import { Plot, series } from './plot.js'
 import { visible } from './text.js'
 import { card, figures, rootFailure, table } from './widgets.js'
-
-const series = [
-  { field: 'Writes', name: 'Writes', unit: '/s', help: 'New revisions per second in the cluster' },
-  { field: 'Requests', name: 'Requests', unit: '/s', help: 'Requests per second at all gateways' },
-  { field: 'WriteMillis', name: 'Write latency', unit: ' ms', help: 'Mean latency of the writes at all gateways' },
-  { field: 'ReadMillis', name: 'Read latency', unit: ' ms', help: 'Mean latency of the reads at all gateways' },
-  { field: 'Behind', name: 'Store lag', unit: '', help: 'Committed log entries that the slowest store has not applied' },
-]
 
 export function overviewView(root, _params, signal) {
   const [problem, summary, totals, members, gateways] = ['div#problem', 'div#health', 'div#figures', 'div#members.grid', 'div'].map(s => el(s))

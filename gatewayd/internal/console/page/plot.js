@@ -3,6 +3,14 @@
 import { el, fill, svg } from './dom.js'
 import { number, time } from './format.js'
 
+export const series = [
+  { field: 'Writes', name: 'Writes', unit: '/s', help: 'New revisions per second in the cluster' },
+  { field: 'Requests', name: 'Requests', unit: '/s', help: 'Requests per second at all gateways' },
+  { field: 'WriteMillis', name: 'Write latency', unit: ' ms', help: 'Mean latency of the writes at all gateways' },
+  { field: 'ReadMillis', name: 'Read latency', unit: ' ms', help: 'Mean latency of the reads at all gateways' },
+  { field: 'Behind', name: 'Store lag', unit: '', help: 'Committed log entries that the slowest store has not applied' },
+]
+
 // axisTop rounds up to a number whose half is also round.
 function axisTop(peak) {
   const power = 10 ** Math.floor(Math.log10(peak || 1))
