@@ -158,6 +158,9 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 // GetStatus implements consensuspb.ConsensusServer.
 func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
 	st, err := s.c.status()
+	if err == nil {
+		st.LogShortage, st.WriteStall = s.c.node.Shortages()
+	}
 	if err == nil && r.GetWithCertificates() {
 		st.Certificates = trust.Expiries()
 	}

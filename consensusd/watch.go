@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // directoryCheckInterval is the pause between two checks of the data directory.
@@ -16,7 +17,7 @@ const directoryCheckInterval = time.Second
 
 // watchDirectory stops the instance if its directory is replaced, or with SelfHeal removed, because writes to the open
 // files would still succeed. With SelfHeal it also removes the replaced logs once the member has caught up, and warns
-// when the configured members are outdated.
+// when the configured members are outdated. It measures the free space here, because the node must not wait for a disk.
 func (in *instance) watchDirectory(ctx context.Context) {
 	var caughtUp bool
 	var warned []string
@@ -25,6 +26,8 @@ func (in *instance) watchDirectory(ctx context.Context) {
 			in.node.Expelled(err)
 			return
 		}
+		size, free, _ := filesys.Space(in.dir.FS, in.cfg.DataDir) // a disk without a size counts as large
+		in.node.SetSpace(ctx, uint64(size), uint64(free))
 		if !in.cfg.SelfHeal {
 			continue
 		}

@@ -137,6 +137,7 @@ type Node struct {
 	appender   *appender
 	leadership atomic.Pointer[Leadership] // nil unless leading, established
 	view       atomic.Pointer[view]
+	shortages  atomic.Value // see Shortages
 
 	// lock protects all following fields. It is a channel so that a caller can give up while the holder reads
 	// the log from a stalled disk.
@@ -188,7 +189,8 @@ type Node struct {
 	commitTicks int
 
 	// steppedBytes is the storedBytes of the entries that Raft has received since its last Ready.
-	steppedBytes uint64
+	steppedBytes          uint64
+	unsynced, uncommitted standstill // of cluster.quorumSynced and of commit
 
 	lastAck   *raftpb.Message // see repeatsAck
 	reads     readRounds

@@ -106,7 +106,7 @@ func (n *Node) pass() {
 	n.maybeCampaignAlone()
 }
 
-// tick passes one heartbeat of time.
+// tick advances Raft and all periodic work by one heartbeat interval.
 func (n *Node) tick() {
 	n.tickRaft()
 	n.reads.onTick()
@@ -123,6 +123,7 @@ func (n *Node) tick() {
 	n.maybeCancelReplacement()
 	n.checkSnapshots()
 	n.updateCluster()
+	n.tickShortages()
 	n.handover.ticks--
 	n.maybeEnd()
 }

@@ -31,6 +31,8 @@ type fitness struct {
 	yieldFrom, priorityFrom time.Duration
 	slowWrite, slowWriteAt  time.Duration
 	reportedWrite           atomic.Int64 // slowWrite, for readers without the lock
+	room                    uint64       // see SetSpace
+	short                   bool         // the log's disk is nearly full
 }
 
 // SlowestWrite returns the longest recent write to the log that a tick has observed.
