@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // QueueLimits bound a Queue. Zero limits take their defaults.
@@ -65,7 +66,7 @@ func (q *Queue) Offer(b *buspb.Batch, bytes int) {
 	q.mu.items = append(q.mu.items, queued{b, bytes, q.mu.lapsed})
 	q.mu.bytes += bytes
 	q.mu.lapsed = false
-	q.signal()
+	clock.Wake(q.filled)
 }
 
 // Lapse says that batches may have been missed here.
@@ -73,7 +74,7 @@ func (q *Queue) Lapse() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.lapsed = true
-	q.signal()
+	clock.Wake(q.filled)
 }
 
 // Recv implements Subscription.
@@ -130,13 +131,6 @@ func (q *Queue) take() (*buspb.Batch, error) {
 	*head = queued{}
 	q.mu.items = q.mu.items[1:]
 	return b, nil
-}
-
-func (q *Queue) signal() {
-	select {
-	case q.filled <- struct{}{}:
-	default:
-	}
 }
 
 // SizeOf is roughly what a batch takes in memory and on the wire.

@@ -22,6 +22,14 @@ func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) err
 	}
 }
 
+// Wake signals wake without blocking. If the channel is full, the pending signal also stands for this one.
+func Wake(wake chan<- struct{}) {
+	select {
+	case wake <- struct{}{}:
+	default:
+	}
+}
+
 // Next tells of the wall clock's next multiple of d, within d whatever that clock does. Those
 // who do the same again and again then do it together, and share wake-ups and batches.
 func Next(d time.Duration) <-chan time.Time {

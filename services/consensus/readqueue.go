@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -67,10 +68,7 @@ func (q *queue) wakeSenderLocked() {
 	if q.open == nil || q.full {
 		return
 	}
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	clock.Wake(q.wake)
 }
 
 // unsent counts the reads of the open batch.

@@ -1,6 +1,10 @@
 package keyspace
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
 
 // Writer is one command being applied. Get one from Begin.
 type Writer struct{ k *Keyspace }
@@ -83,10 +87,7 @@ func (s *state) remember(changed *entry, delta int, revision int64) {
 	if s.partial() && s.counted(key) {
 		s.index.add(key, delta)
 		if len(s.index.full) > 0 {
-			select {
-			case s.crowded <- struct{}{}:
-			default:
-			}
+			clock.Wake(s.crowded)
 		}
 	}
 	for s.recent.full(key) {

@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/trace"
@@ -161,8 +162,5 @@ func (s *Session) close(ctx context.Context) error {
 // renew asks for a new Propose stream, which begins with the first command in
 // flight. A repeated wish is one wish.
 func (s *Session) renew() {
-	select {
-	case s.again <- struct{}{}:
-	default:
-	}
+	clock.Wake(s.again)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/internal/fifo"
 	"github.com/quartet-kv/quartet/services/invariant"
@@ -364,10 +365,7 @@ func (w *window) wakeLocked() {
 		return
 	}
 	w.mu.waiting = false
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	clock.Wake(w.wake)
 }
 
 // answerLocked ends the wait of the call in a slot.

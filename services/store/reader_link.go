@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -231,10 +232,7 @@ func (l *link) wakeIfSendableLocked() {
 		return
 	}
 	l.mu.waiting = false
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	clock.Wake(l.wake)
 }
 
 // run opens a stream whenever there is something to ask, until ctx ends.
@@ -425,10 +423,7 @@ func (l *link) markOverdue(ticks int) (marked int) {
 	for _, q := range l.mu.pending {
 		if q.done != nil && l.mu.tick-q.tick >= ticks {
 			marked++
-			select {
-			case q.overdue <- struct{}{}:
-			default:
-			}
+			clock.Wake(q.overdue)
 		}
 	}
 	return marked

@@ -59,7 +59,7 @@ func (w *Writer) beginChain(ctx context.Context, number int) (*chainWriter, erro
 	if err := putManifest(manifest{Bases: baseNames(c.bases), Head: c.uploaded}); err != nil {
 		return nil, err
 	}
-	signal(w.pruner.baseAdded)
+	clock.Wake(w.pruner.baseAdded)
 	w.status.chainsStarted.Inc()
 	w.status.advance(c.uploaded, start)
 	w.log.Info("new chain started", "chain", s.chain, "revision", s.revision, "bytes", s.size)
@@ -235,7 +235,7 @@ func (c *chainWriter) addBase(ctx context.Context, reason string) error {
 	c.bytesSinceBase.Add(-bytes)
 	c.log.Info("base added", "revision", s.revision, "bytes", s.size, "reason", reason)
 	c.nextBase = time.Now().Add(basePauseFactor * s.took)
-	signal(c.pruner.baseAdded)
+	clock.Wake(c.pruner.baseAdded)
 	return c.writeManifest(ctx)
 }
 

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // A buffer is full at either limit, and the batch that fills it may exceed the limits. The writer holds one buffer and
@@ -72,10 +73,10 @@ func (b *buffer) add(ctx context.Context, batch follow.Batch) error {
 		return err
 	}
 	if len(b.pending.contents) == 0 {
-		signal(b.ready)
+		clock.Wake(b.ready)
 	}
 	for b.pending.full() && ctx.Err() == nil {
-		signal(b.ready)
+		clock.Wake(b.ready)
 		b.mu.Unlock()
 		select {
 		case <-b.taken:
@@ -178,7 +179,7 @@ func (b *buffer) take(flush bool) (pending, bool) {
 		return pending{}, false
 	}
 	b.pending.file, b.pending.contents = changeFile{}, nil
-	signal(b.taken)
+	clock.Wake(b.taken)
 	return p, true
 }
 
@@ -186,11 +187,4 @@ func (b *buffer) position() follow.Position {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.pending.position
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

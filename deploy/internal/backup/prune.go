@@ -202,7 +202,7 @@ func (w *Writer) deleteFiles(ctx context.Context, keep baseFile) error {
 	}
 	_ = deletes.Wait() // ctx holds the first error
 	if ctx.Err() == nil && count > 0 {
-		signal(w.pruner.freed)
+		clock.Wake(w.pruner.freed)
 		w.log.Info("files beyond the retention period deleted", "chain", keep.chain, "files", count)
 	}
 	return context.Cause(ctx)

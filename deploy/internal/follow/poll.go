@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // reading is the result of a linearizable read that began at the local time began.
@@ -37,7 +39,7 @@ func (p *poller) poll(ctx context.Context) error {
 		return err
 	}
 	p.latest.Store(&reading{revision: header.GetRevision(), term: header.GetRaftTerm(), began: began})
-	notify(p.updated)
+	clock.Wake(p.updated)
 	return nil
 }
 

@@ -16,6 +16,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // watch reads the events of all keys into a bounded queue.
@@ -113,14 +115,7 @@ func (w *watch) enqueue(ctx context.Context, r response) error {
 // release accounts for a response that was taken from the queue.
 func (w *watch) release(r response) {
 	w.queuedBytes.Add(-r.bytes)
-	notify(w.taken)
-}
-
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	clock.Wake(w.taken)
 }
 
 // eventBytes estimates the memory of a decoded event.

@@ -250,10 +250,7 @@ func (g *Guard) keep(s *auth.State, epoch, storeEpoch uint64) *auth.State {
 	if has == nil {
 		close(g.loaded)
 	}
-	select {
-	case g.kept <- struct{}{}:
-	default:
-	}
+	clock.Wake(g.kept)
 	return s
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -87,10 +88,7 @@ func (g *Guard) renewInTime(last *round, now time.Time) {
 }
 
 func (g *Guard) want() {
-	select {
-	case g.wanted <- struct{}{}:
-	default: // it is wanted already
-	}
+	clock.Wake(g.wanted)
 }
 
 // RunRounds runs the rounds until ctx ends, and returns its error.

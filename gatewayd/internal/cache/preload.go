@@ -12,10 +12,7 @@ import (
 const preloadEvery, preloadRetryPause = time.Minute, time.Second
 
 func (c *Cache) preloadSoon() {
-	select {
-	case c.emptied <- struct{}{}:
-	default:
-	}
+	clock.Wake(c.emptied)
 }
 
 // runPreloads loads all keys as far as they fit, until ctx ends. A gateway without its cluster can then serve keys that

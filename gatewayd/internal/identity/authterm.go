@@ -8,6 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -52,10 +53,7 @@ func (a *AuthTerms) Request(term time.Duration) {
 		return
 	}
 	a.mu.requested = term
-	select {
-	case a.changed <- struct{}{}:
-	default:
-	}
+	clock.Wake(a.changed)
 }
 
 // Granted implements authn.Terms.

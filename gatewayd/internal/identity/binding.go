@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
@@ -126,10 +127,7 @@ func (b *Binding) Publish(settings map[string]string) {
 
 // registerAgain requests a registration under a new lease, by which the other gateways notice the change.
 func (b *Binding) registerAgain() {
-	select {
-	case b.rebound <- struct{}{}:
-	default:
-	}
+	clock.Wake(b.rebound)
 }
 
 // GatewayLeases returns the IDs of the leases under which gateways are registered, from a store that has applied a

@@ -219,10 +219,7 @@ func (h *Hub) adjustTicker() {
 	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0 || h.burst.needsTicks(); {
 	case needed && h.ticker == nil:
 		h.ticker = h.deps.Clock.Ticker(min(tickMax, h.cfg.ProgressInterval/10))
-		select {
-		case h.tickerStarted <- struct{}{}:
-		default:
-		}
+		clock.Wake(h.tickerStarted)
 	case !needed && h.ticker != nil:
 		h.ticker.Stop()
 		h.ticker = nil

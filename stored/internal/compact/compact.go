@@ -104,10 +104,7 @@ func (c *Compactor) Wait(ctx context.Context, revision int64) error {
 
 // Defragment makes Run reclaim all garbage, however little there is. It does not wait.
 func (c *Compactor) Defragment() {
-	select {
-	case c.defragment <- struct{}{}:
-	default:
-	}
+	clock.Wake(c.defragment)
 }
 
 // Run purges after each compaction and reclaims space when that is due, until ctx ends or the row

@@ -29,6 +29,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/receive"
@@ -78,19 +79,11 @@ type subscriber struct {
 	ahead   *lookahead  // nil if none is running
 }
 
-// signal leaves a token in c, unless c has one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // maybeReport wakes the stream if the store has applied the requested position.
 func (s *subscriber) maybeReport(applied logid.Index) {
 	if s.wanted != 0 && s.wanted <= applied {
 		s.wanted = 0
-		signal(s.changed)
+		clock.Wake(s.changed)
 	}
 }
 
@@ -115,9 +108,9 @@ func (f *Feed) Add(e *apply.Effects, v *mvcc.View) {
 		s.maybeReport(v.Log.Index)
 		s.maybeEndLookahead(v.Log.Index)
 		if len(e.Leases) > 0 || e.Claimed {
-			signal(s.changed)
+			clock.Wake(s.changed)
 		} else {
-			signal(s.moved)
+			clock.Wake(s.moved)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
@@ -42,7 +43,7 @@ func (f *Feed) lookAhead(ctx context.Context, s *subscriber) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			a.through, a.pending, a.count = through, append(a.pending, pending...), a.count+len(pending)
-			signal(s.changed)
+			clock.Wake(s.changed)
 			return a.count < previewChangesMax
 		})
 		if err != nil && ctx.Err() == nil {
@@ -57,6 +58,6 @@ func (s *subscriber) maybeEndLookahead(applied logid.Index) {
 	if a := s.ahead; a != nil && applied > a.from && applied >= a.through.Index {
 		a.stop()
 		s.ahead = nil
-		signal(s.changed)
+		clock.Wake(s.changed)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -242,16 +243,13 @@ func (h *Hub) addBytesLocked(q *queue, n int) {
 // first is the lowest number whose outcome is kept.
 func (q *queue) first() uint64 { return q.last + 1 - uint64(len(q.items)-q.head) }
 
-// wake leaves a token with every stream.
+// wake signals every stream of the queue. q may be nil.
 func (q *queue) wake() {
 	if q == nil {
 		return
 	}
 	for s := range q.streams {
-		select {
-		case s.wake <- struct{}{}:
-		default:
-		}
+		clock.Wake(s.wake)
 	}
 }
 

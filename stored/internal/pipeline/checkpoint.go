@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
@@ -21,7 +22,7 @@ func (p *Pipeline) WaitSynced(ctx context.Context, index logid.Index) error {
 		}
 	}
 	for s := p.synced.Load(); s.Log.Index < index; s = p.synced.Load() {
-		token(p.wakeSync)
+		clock.Wake(p.wakeSync)
 		select {
 		case <-s.next:
 		case <-ctx.Done():
@@ -88,6 +89,6 @@ func (p *Pipeline) complete(c *rowstore.Checkpoint, pos engine.Position) error {
 	p.Synced(pos)
 	p.Metrics.Synced.Set(float64(pos.Log.Index))
 	close(p.synced.Swap(&syncPoint{pos, make(chan struct{})}).next)
-	token(p.progress)
+	clock.Wake(p.progress)
 	return nil
 }

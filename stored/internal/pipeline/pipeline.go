@@ -199,7 +199,7 @@ func (p *Pipeline) apply(ctx context.Context, r *consensuspb.DeliverResponse) er
 			begun = p.mu.begun
 		}
 		if begun != nil || p.State.Rows.Due() {
-			token(p.wakeSync)
+			clock.Wake(p.wakeSync)
 		}
 		return err
 	})
@@ -245,7 +245,7 @@ func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	for _, mark := range effects.Traces {
 		trace.Part(mark, "stored", "apply", began)
 	}
-	token(p.progress)
+	clock.Wake(p.progress)
 	return nil
 }
 
@@ -316,12 +316,4 @@ func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 		b.Pull, b.Omitted = true, e.Omitted.Summary()
 	}
 	return b
-}
-
-// token leaves one token in a channel of one.
-func token(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
