@@ -236,64 +236,44 @@ func (d *Directory) publish(v View) {
 	close(before.changed)
 }
 
-// Consensus is the client of a member's consensusd. Like Store and Lessor it
-// fails only when the member or its address is unknown; whether somebody
-// answers there shows in the first call.
+// Consensus returns the client of a member's consensusd. Like Store and Lessor, it
+// fails only if the member or its address is unknown. An unreachable daemon causes
+// an error in the client's first call.
 func (d *Directory) Consensus(member uint64) (consensuspb.ConsensusClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
-	if err != nil {
-		return nil, err
-	}
-	return consensuspb.NewConsensusClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetConsensusAddress, consensuspb.NewConsensusClient)
 }
 
-// ReadIndexes is the client through which a member's consensusd serves read indexes.
+// ReadIndexes returns the client through which a member's consensusd serves read indexes.
 func (d *Directory) ReadIndexes(member uint64) (consensuspb.ReadIndexesClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
-	if err != nil {
-		return nil, err
-	}
-	return consensuspb.NewReadIndexesClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetConsensusAddress, consensuspb.NewReadIndexesClient)
 }
 
-// Members is the client through which a member, if it leads, changes who leads
-// and who the members are.
+// Members returns the client through which a member, if it leads, transfers the
+// leadership and changes the membership.
 func (d *Directory) Members(member uint64) (consensuspb.MembersClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
-	if err != nil {
-		return nil, err
-	}
-	return consensuspb.NewMembersClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetConsensusAddress, consensuspb.NewMembersClient)
 }
 
 // ClientURLs returns the client through which a member, if it leads, records client URLs.
 func (d *Directory) ClientURLs(member uint64) (consensuspb.ClientURLsClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
-	if err != nil {
-		return nil, err
-	}
-	return consensuspb.NewClientURLsClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetConsensusAddress, consensuspb.NewClientURLsClient)
 }
 
 // Gateways returns the client through which a member, if it leads, keeps separate gateways in the membership.
 func (d *Directory) Gateways(member uint64) (consensuspb.GatewaysClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetConsensusAddress)
-	if err != nil {
-		return nil, err
-	}
-	return consensuspb.NewGatewaysClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetConsensusAddress, consensuspb.NewGatewaysClient)
 }
 
-// Store is the client of a member's stored, on the connection for small and
+// Store returns the client of a member's stored, on the connection for small and
 // prompt messages.
 func (d *Directory) Store(member uint64) (storepb.StoreClient, error) {
-	return d.store(member, dial.Control)
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetStoreAddress, storepb.NewStoreClient)
 }
 
-// StoreBulk is the client of a member's stored for scans, histories and
+// StoreBulk returns the client of a member's stored for scans, histories and
 // exports, on a connection of its own.
 func (d *Directory) StoreBulk(member uint64) (storepb.StoreClient, error) {
-	return d.store(member, dial.Bulk)
+	return newClient(d, member, dial.Bulk, (*consensuspb.Member).GetStoreAddress, storepb.NewStoreClient)
 }
 
 // Lessor returns the client of a member's leased. If that member is an unreachable leader, another member relays the calls.
@@ -328,37 +308,28 @@ func (d *Directory) dialLessor(member uint64) (grpc.ClientConnInterface, error) 
 
 // LoadBoard returns the client for the load reports at a member's stored.
 func (d *Directory) LoadBoard(member uint64) (storepb.LoadBoardClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetStoreAddress)
-	if err != nil {
-		return nil, err
-	}
-	return storepb.NewLoadBoardClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetStoreAddress, storepb.NewLoadBoardClient)
 }
 
 // Handover returns the client for the states and notes that gateways exchange at a member's stored.
 func (d *Directory) Handover(member uint64) (storepb.HandoverClient, error) {
-	conn, err := d.dial(member, dial.Control, (*consensuspb.Member).GetStoreAddress)
-	if err != nil {
-		return nil, err
-	}
-	return storepb.NewHandoverClient(conn), nil
+	return newClient(d, member, dial.Control, (*consensuspb.Member).GetStoreAddress, storepb.NewHandoverClient)
 }
 
 // Usage returns the client for the usage reports of a member's stored.
 func (d *Directory) Usage(member uint64) (storepb.UsageClient, error) {
-	conn, err := d.dial(member, dial.Bulk, (*consensuspb.Member).GetStoreAddress)
-	if err != nil {
-		return nil, err
-	}
-	return storepb.NewUsageClient(conn), nil
+	return newClient(d, member, dial.Bulk, (*consensuspb.Member).GetStoreAddress, storepb.NewUsageClient)
 }
 
-func (d *Directory) store(member uint64, class dial.Class) (storepb.StoreClient, error) {
-	conn, err := d.dial(member, class, (*consensuspb.Member).GetStoreAddress)
+// newClient dials one of a member's addresses, and wraps the connection in a generated client.
+func newClient[C any](d *Directory, member uint64, class dial.Class, address func(*consensuspb.Member) string,
+	wrap func(grpc.ClientConnInterface) C,
+) (none C, err error) {
+	conn, err := d.dial(member, class, address)
 	if err != nil {
-		return nil, err
+		return none, err
 	}
-	return storepb.NewStoreClient(conn), nil
+	return wrap(conn), nil
 }
 
 func (d *Directory) dial(member uint64, class dial.Class, address func(*consensuspb.Member) string) (grpc.ClientConnInterface, error) {
