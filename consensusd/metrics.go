@@ -22,37 +22,27 @@ type metrics struct {
 
 func newMetrics(r prometheus.Registerer) metrics {
 	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Name: "quartet_consensusd_" + name, Help: help})
-		r.MustRegister(c)
-		return c
+		return promauto.With(r).NewCounter(prometheus.CounterOpts{Name: "quartet_consensusd_" + name, Help: help})
 	}
 	labelled := func(prefix string) func(name, label, help string) *prometheus.CounterVec {
 		return func(name, label, help string) *prometheus.CounterVec {
-			c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, []string{label})
-			r.MustRegister(c)
-			return c
+			return promauto.With(r).NewCounterVec(prometheus.CounterOpts{Name: prefix + name, Help: help}, []string{label})
 		}
 	}
 	gauge := func(name, help string) prometheus.Gauge {
-		g := prometheus.NewGauge(prometheus.GaugeOpts{Name: "quartet_consensusd_" + name, Help: help})
-		r.MustRegister(g)
-		return g
+		return promauto.With(r).NewGauge(prometheus.GaugeOpts{Name: "quartet_consensusd_" + name, Help: help})
 	}
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: "quartet_consensusd_" + name, Help: help, Buckets: buckets})
-		r.MustRegister(h)
-		return h
+		return promauto.With(r).NewHistogram(prometheus.HistogramOpts{Name: "quartet_consensusd_" + name, Help: help, Buckets: buckets})
 	}
 	const etcd = "etcd_network_peer_"
 	byLabel, peers := labelled("quartet_consensusd_"), labelled(etcd)
-	roundTrip := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	roundTrip := promauto.With(r).NewHistogramVec(prometheus.HistogramOpts{
 		Name: etcd + "round_trip_time_seconds", Help: "Round-trip time of heartbeats, by peer ID. Only the leader measures it.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16),
 	}, []string{"To"})
-	r.MustRegister(roundTrip)
-	candidates := prometheus.NewGaugeVec(prometheus.GaugeOpts{
+	candidates := promauto.With(r).NewGaugeVec(prometheus.GaugeOpts{
 		Name: "quartet_consensusd_pending_voters", Help: "Learners that wait for automatic promotion, by the reason for the wait. Only the leader reports them.",
 	}, []string{"reason"})
-	r.MustRegister(candidates)
 	appendSeconds := histogram("append_seconds", "Time to write and sync one batch of log entries.", prometheus.ExponentialBuckets(50e-6, 2, 16))
 	return metrics{
 		lastRepair:    gauge("last_repair_timestamp_seconds", "Unix time at which this member last replaced itself; 0 if it never did."),

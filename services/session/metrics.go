@@ -1,6 +1,9 @@
 package session
 
-import "github.com/prometheus/client_golang/prometheus"
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
 
 type metrics struct {
 	commands, payloads, resent prometheus.Counter
@@ -9,19 +12,13 @@ type metrics struct {
 	inflight, queued           prometheus.Gauge
 }
 
+// newMetrics registers the metrics with r, unless r is nil.
 func newMetrics(r prometheus.Registerer) *metrics {
-	if r == nil {
-		r = prometheus.NewRegistry()
-	}
 	counter := func(name, help string) prometheus.Counter {
-		c := prometheus.NewCounter(prometheus.CounterOpts{Namespace: "quartet", Subsystem: "session", Name: name, Help: help})
-		r.MustRegister(c)
-		return c
+		return promauto.With(r).NewCounter(prometheus.CounterOpts{Namespace: "quartet", Subsystem: "session", Name: name, Help: help})
 	}
 	gauge := func(name, help string) prometheus.Gauge {
-		g := prometheus.NewGauge(prometheus.GaugeOpts{Namespace: "quartet", Subsystem: "session", Name: name, Help: help})
-		r.MustRegister(g)
-		return g
+		return promauto.With(r).NewGauge(prometheus.GaugeOpts{Namespace: "quartet", Subsystem: "session", Name: name, Help: help})
 	}
 	return &metrics{
 		commands: counter("commands_total", "Commands proposed, not counting retries."),

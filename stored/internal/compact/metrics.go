@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
 )
 
 // Metrics time compactions, with etcd's names and buckets.
@@ -16,16 +17,13 @@ type Metrics struct {
 func NewMetrics(r prometheus.Registerer) *Metrics {
 	const prefix = "etcd_debugging_mvcc_"
 	histogram := func(name, help string, first float64, buckets int) prometheus.Observer {
-		h := prometheus.NewHistogram(prometheus.HistogramOpts{
+		return promauto.With(r).NewHistogram(prometheus.HistogramOpts{
 			Name: prefix + name + "_duration_milliseconds", Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, buckets),
 		})
-		r.MustRegister(h)
-		return h
 	}
-	last := prometheus.NewGauge(prometheus.GaugeOpts{
+	last := promauto.With(r).NewGauge(prometheus.GaugeOpts{
 		Name: prefix + "db_compaction_last", Help: "Unix time at which the last compaction finished; 0 if there was none since the start.",
 	})
-	r.MustRegister(last)
 	return &Metrics{
 		apply: histogram("index_compaction_pause", "Time to apply a compaction request, during which writes wait.", 0.5, 14),
 		step:  histogram("db_compaction_pause", "Time of one step of the removal of compacted versions, during which checkpoints wait.", 1, 13),
