@@ -2,7 +2,6 @@ package consensusd
 
 import (
 	"context"
-	"errors"
 	"io"
 	"time"
 
@@ -83,7 +82,7 @@ func (s *server) relay(stream consensuspb.Consensus_ProposeServer) error {
 
 // takeProposals ends at the first request that is refused, so that no later one is proposed.
 func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, term uint64) error {
-	return withoutEOF(receive.Each(stream, func(req *consensuspb.ProposeRequest) error {
+	return errs.Ignore(io.EOF, receive.Each(stream, func(req *consensuspb.ProposeRequest) error {
 		if req.Epoch != 0 && req.Epoch != s.c.storage.ID.Epoch {
 			return errs.ErrNotLeader
 		}
@@ -97,13 +96,6 @@ func (s *server) takeProposals(stream consensuspb.Consensus_ProposeServer, term 
 		}
 		return s.c.node.Propose(stream.Context(), term, req.Payloads, req.Traces)
 	}))
-}
-
-func withoutEOF(err error) error {
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return err
 }
 
 // ReadIndex implements consensuspb.ConsensusServer.

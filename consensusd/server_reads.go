@@ -2,6 +2,7 @@ package consensusd
 
 import (
 	"context"
+	"io"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -37,7 +38,7 @@ func (s *readIndexes) Stream(stream consensuspb.ReadIndexes_StreamServer) error 
 			err = s.respond(stream, caller, result)
 		case err = <-ended:
 			open = false
-			err = withoutEOF(err)
+			err = errs.Ignore(io.EOF, err)
 		case <-s.c.node.Stopped():
 			err = errs.ErrStopped
 		case <-ctx.Done():

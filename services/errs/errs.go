@@ -7,6 +7,8 @@
 package errs
 
 import (
+	"errors"
+
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -89,3 +91,11 @@ var (
 	// no longer kept: the caller starts anew.
 	ErrExportGone = status.Error(codes.OutOfRange, "quartet: export is no longer kept")
 )
+
+// Ignore returns nil if err matches expected, and otherwise err.
+func Ignore(expected, err error) error {
+	if errors.Is(err, expected) {
+		return nil
+	}
+	return err
+}

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 const (
@@ -131,14 +133,14 @@ func (d *directory) Delete(ctx context.Context, name string) (err error) {
 		err = root.Remove(name)
 	}
 	if err != nil {
-		return ignoreMissing(err)
+		return errs.Ignore(fs.ErrNotExist, err)
 	}
 	// The trailing slash restricts Remove to directories, and Remove fails on a directory that is not empty.
 	parent := path.Dir(name)
 	for parent != "." && root.Remove(parent+"/") == nil {
 		parent = path.Dir(parent)
 	}
-	return ignoreMissing(syncAndClose(root.Open(parent)))
+	return errs.Ignore(fs.ErrNotExist, syncAndClose(root.Open(parent)))
 }
 
 // find opens the root if name is a regular file in it. The caller closes the root.
@@ -176,7 +178,7 @@ func (d *directory) List(ctx context.Context, prefix, startAfter string) iter.Se
 func walk(root *os.Root, parent, prefix, startAfter string, visit func(Object) error) error {
 	names, err := children(root, parent)
 	if err != nil {
-		return ignoreMissing(err) // The directory was deleted during the listing.
+		return errs.Ignore(fs.ErrNotExist, err) // The directory was deleted during the listing.
 	}
 	for _, name := range names {
 		var err error
@@ -198,7 +200,7 @@ func walk(root *os.Root, parent, prefix, startAfter string, visit func(Object) e
 func visitFile(root *os.Root, name string, visit func(Object) error) error {
 	info, err := root.Stat(name)
 	if err != nil || !info.Mode().IsRegular() {
-		return ignoreMissing(err)
+		return errs.Ignore(fs.ErrNotExist, err)
 	}
 	return visit(Object{Name: name, Size: info.Size()})
 }
@@ -255,11 +257,4 @@ func syncAndClose(f *os.File, err error) error {
 		return err
 	}
 	return errors.Join(f.Sync(), f.Close())
-}
-
-func ignoreMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
 }

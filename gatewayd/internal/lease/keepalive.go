@@ -38,24 +38,16 @@ func (s *Server) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) 
 	}
 	first, err := stream.Recv()
 	if err != nil {
-		return ended(err)
+		return errs.Ignore(io.EOF, err)
 	}
 	if err := s.once(stream, first.ID); err != nil {
 		return err
 	}
 	next, err := stream.Recv()
 	if err != nil {
-		return ended(err)
+		return errs.Ignore(io.EOF, err)
 	}
 	return s.many(stream, next)
-}
-
-// ended is how a client's stream ends that has no more requests.
-func ended(err error) error {
-	if errors.Is(err, io.EOF) {
-		return nil
-	}
-	return err
 }
 
 // admitKeepAlive checks a keep-alive, and then counts it, because the check identifies the user.
@@ -120,7 +112,7 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 		if next == nil {
 			var err error
 			if next, err = stream.Recv(); err != nil {
-				return ended(err)
+				return errs.Ignore(io.EOF, err)
 			}
 		}
 		err := s.admitKeepAlive(ctx, next.ID)

@@ -2,7 +2,6 @@ package datadir
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -169,11 +168,4 @@ func (d *Dir) sweep() error {
 
 func (d *Dir) rename(fromSuffix, toSuffix string) error {
 	return durable.RenameIn(d.fs(), d.path(fromSuffix), d.path(toSuffix))
-}
-
-func ignoreNotExist(err error) error {
-	if errors.Is(err, os.ErrNotExist) {
-		return nil
-	}
-	return err
 }

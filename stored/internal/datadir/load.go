@@ -2,9 +2,11 @@ package datadir
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"time"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -106,7 +108,7 @@ func newKeptSuffix() string { return keptSuffix + time.Now().UTC().Format("20060
 // moveStore gives the store a suffix, if the store exists.
 func (d *Dir) moveStore(suffix string) error {
 	if err := d.rename("", suffix); err != nil {
-		return ignoreNotExist(err)
+		return errs.Ignore(os.ErrNotExist, err)
 	}
 	if strings.HasPrefix(suffix, keptSuffix) {
 		d.Log.Warn("the files of the previous store are kept, because they hold data that the new store lacks; "+

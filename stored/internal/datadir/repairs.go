@@ -2,9 +2,11 @@ package datadir
 
 import (
 	"encoding/json"
+	"os"
 	"slices"
 	"time"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 )
@@ -38,7 +40,7 @@ func (d *Dir) SaveRepairs(r Repairs) error {
 // Repairs returns what SaveRepairs wrote, or nil if the store was never repaired.
 func (d *Dir) Repairs() (r Repairs, err error) {
 	if _, err := d.fs().Stat(d.path(repairsSuffix)); err != nil {
-		return nil, ignoreNotExist(err)
+		return nil, errs.Ignore(os.ErrNotExist, err)
 	}
 	raw, err := checked.Read(d.fs(), d.path(repairsSuffix))
 	if err == nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine/format1"
@@ -42,7 +43,7 @@ func (d *Dir) Upgrade(proceed ProceedFunc) error {
 // finishUpgrade deals with a conversion or a state transfer that was killed between its renames.
 func (d *Dir) finishUpgrade() error {
 	if _, err := d.disk().Stat(d.path(convertedSuffix)); err != nil {
-		return ignoreNotExist(err)
+		return errs.Ignore(os.ErrNotExist, err)
 	}
 	if _, err := d.disk().Stat(d.path("")); errors.Is(err, os.ErrNotExist) {
 		return d.rename(convertedSuffix, "")
@@ -69,7 +70,7 @@ func (d *Dir) finishUpgrade() error {
 // conversion, and has created a store that is still empty.
 func (d *Dir) isEmptySubstitute() (bool, error) {
 	if _, err := d.disk().Stat(d.path(format1Suffix)); err != nil {
-		return false, ignoreNotExist(err)
+		return false, errs.Ignore(os.ErrNotExist, err)
 	}
 	e, err := d.openFormat1()
 	if err != nil {
