@@ -1,12 +1,10 @@
 package bench
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -120,17 +118,12 @@ func (t *trial) membersRanges(ctx context.Context) (total float64) {
 
 // scrape returns the value of a metric without labels.
 func scrape(ctx context.Context, endpoint, name string) (float64, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+endpoint+"/metrics", nil)
+	body, err := httpGet(ctx, "http://"+endpoint+"/metrics")
 	if err != nil {
 		return 0, err
 	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return 0, err
-	}
-	defer response.Body.Close()
-	for lines := bufio.NewScanner(response.Body); lines.Scan(); {
-		value, found := strings.CutPrefix(lines.Text(), name+" ")
+	for line := range strings.SplitSeq(string(body), "\n") {
+		value, found := strings.CutPrefix(line, name+" ")
 		if found {
 			return strconv.ParseFloat(value, 64)
 		}

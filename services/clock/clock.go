@@ -6,6 +6,7 @@
 package clock
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -92,10 +93,5 @@ func (t *manualTicker) Stop() {
 	m := t.clock
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for i, other := range m.mu.tickers {
-		if other == t {
-			m.mu.tickers = append(m.mu.tickers[:i], m.mu.tickers[i+1:]...)
-			return
-		}
-	}
+	m.mu.tickers = slices.DeleteFunc(m.mu.tickers, func(other *manualTicker) bool { return other == t })
 }

@@ -11,6 +11,8 @@ package trace
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -104,11 +106,8 @@ func (c carrier) Get(key string) string {
 
 func (c carrier) Set(key, value string) { metadata.MD(c).Set(key, value) }
 
-func (c carrier) Keys() (keys []string) {
-	for key := range c {
-		keys = append(keys, key)
-	}
-	return keys
+func (c carrier) Keys() []string {
+	return slices.Collect(maps.Keys(c))
 }
 
 // Mark is a followed request as its command carries it: trace id and span id. It is nil for

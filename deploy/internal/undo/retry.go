@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 
@@ -34,12 +35,7 @@ func retry[Response any](ctx context.Context, request func(context.Context) (Res
 }
 
 func isTransient(err error) bool {
-	code := status.Code(err)
-	if known := (rpctypes.EtcdError{}); errors.As(err, &known) {
-		code = known.Code()
-	}
-	return code == codes.Unavailable || code == codes.DeadlineExceeded ||
-		errors.Is(err, context.DeadlineExceeded) || errors.Is(err, rpctypes.ErrTooManyRequests)
+	return migrate.IsUnavailable(err) || errors.Is(err, rpctypes.ErrTooManyRequests)
 }
 
 // isTooLarge recognizes the size limits of etcd and gRPC. NOSPACE is an EtcdError, which has no gRPC status.

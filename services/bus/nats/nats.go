@@ -17,8 +17,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -322,10 +324,7 @@ func (b *Bus) Servers() string {
 func (b *Bus) Close() {
 	b.mu.Lock()
 	b.mu.closed = true
-	queues := make([]*bus.Queue, 0, len(b.mu.queues))
-	for q := range b.mu.queues {
-		queues = append(queues, q)
-	}
+	queues := slices.Collect(maps.Keys(b.mu.queues))
 	b.mu.Unlock()
 	for _, q := range queues {
 		q.Close()
