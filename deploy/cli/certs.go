@@ -31,9 +31,7 @@ func certsCommand() *cobra.Command {
 The certificates expire with the CA, and a new CA lasts 100 years.
 Without --hosts, they keep the names of an existing server certificate.
 The CA's private key is stored in the same directory, so use these certificates only for development.`,
-		Args:          cobra.NoArgs,
-		SilenceUsage:  true,
-		SilenceErrors: true,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("hosts") {
 				hosts = issuedHosts(dir, hosts)

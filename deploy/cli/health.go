@@ -44,9 +44,7 @@ func healthCommand() *cobra.Command {
 For an address of the form nats://host:port, it connects to that NATS server instead.
 For an http:// URL, such as that of /readyz, it expects the status 200.
 The exit status is 0 if the server is serving, and 1 otherwise.`,
-		Args:          cobra.ExactArgs(1),
-		SilenceUsage:  true,
-		SilenceErrors: true,
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if files.Empty() || strings.HasPrefix(args[0], "http://") {
 				trust.WarnUnused(slog.Default(), files, "TLS needs --tls-cert and an address without http://")

@@ -38,9 +38,7 @@ The program runs this command if it is invoked under the name etcd.
 
 The exit status is 0 after SIGTERM or after the member was removed from the cluster,
 2 for a command line that cannot be parsed, and 1 for any other failure.`,
-		Args:          rejectMemberArguments,
-		SilenceUsage:  true,
-		SilenceErrors: true,
+		Args: rejectMemberArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if print, err := cmd.Flags().GetBool("version"); err == nil && print {
 				fmt.Fprint(cmd.OutOrStdout(), versionText())

@@ -30,9 +30,7 @@ func natsCommand() *cobra.Command {
 		Long: `Runs an embedded NATS server, which carries the change feed from the stores to the gateways. It
 stores nothing on disk. "quartet up --split" starts this command. For a cluster that spans several
 machines, run a standard NATS server.`,
-		Args:          cobra.NoArgs,
-		SilenceUsage:  true,
-		SilenceErrors: true,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if done, err := source.Load(cmd.OutOrStdout(), tls.Validate, logs.Validate); done || err != nil {
 				return err

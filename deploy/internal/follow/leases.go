@@ -37,16 +37,6 @@ func (s *Source) Leases(ctx context.Context, endpoint string) (ids []int64, err 
 	return ids, nil
 }
 
-// TTLs returns the granted TTLs of the leases, in the order of ids, and omits leases that do not
-// exist. A lease that has expired but is not revoked yet, as during a CORRUPT alarm, still exists.
-func (s *Source) TTLs(ctx context.Context, ids []int64) (leases []Lease, err error) {
-	err = s.call(ctx, func(m *member) (err error) {
-		leases, err = m.lookUp(ctx, ids)
-		return err
-	})
-	return leases, err
-}
-
 func (m *member) listLeases(ctx context.Context) ([]int64, error) {
 	// etcd lists its local state, so the member has to catch up first.
 	if _, err := m.header(ctx); err != nil {

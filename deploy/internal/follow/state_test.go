@@ -68,7 +68,11 @@ func TestAlarms(t *testing.T) {
 		for _, endpoint := range c.Endpoints() {
 			ids, err := c.source.Leases(ctx, endpoint)
 			must(t, err)
-			leases, err := open(t, clientv3.Config{Endpoints: []string{endpoint}}).TTLs(ctx, []int64{int64(id), 1})
+			var leases []Lease
+			err = open(t, clientv3.Config{Endpoints: []string{endpoint}}).call(ctx, func(m *member) (err error) {
+				leases, err = m.lookUp(ctx, []int64{int64(id), 1})
+				return err
+			})
 			must(t, err)
 			if !slices.Equal(ids, []int64{int64(id)}) || !slices.Equal(leases, []Lease{{int64(id), 2}}) {
 				t.Errorf("%s has the leases %v with the TTLs %v, want the expired lease %d", endpoint, ids, leases, id)

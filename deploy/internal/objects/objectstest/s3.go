@@ -9,12 +9,9 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
-
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Bucket is the name of the server's only bucket.
@@ -29,7 +26,6 @@ type Server struct {
 
 	s3       http.Handler
 	down     atomic.Bool
-	delay    atomic.Int64
 	pageSize atomic.Int64
 	hook     atomic.Pointer[Hook]
 }
@@ -60,9 +56,6 @@ func S3(t testing.TB) *Server {
 // SetDown makes the server close the connection of each new request without a response.
 func (s *Server) SetDown(down bool) { s.down.Store(down) }
 
-// SetDelay delays each new request. Zero removes the delay.
-func (s *Server) SetDelay(delay time.Duration) { s.delay.Store(int64(delay)) }
-
 // SetPageSize limits the number of objects in each page of a listing. Zero restores the default of 1,000.
 func (s *Server) SetPageSize(objects int) { s.pageSize.Store(int64(objects)) }
 
@@ -73,11 +66,6 @@ func (s *Server) SetHook(hook Hook) { s.hook.Store(&hook) }
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if s.down.Load() {
 		panic(http.ErrAbortHandler)
-	}
-	if delay := time.Duration(s.delay.Load()); delay > 0 {
-		if clock.Sleep(r.Context(), delay) != nil {
-			panic(http.ErrAbortHandler)
-		}
 	}
 	if size, query := s.pageSize.Load(), r.URL.Query(); size > 0 && query.Has("list-type") {
 		query.Set("max-keys", strconv.FormatInt(size, 10))
