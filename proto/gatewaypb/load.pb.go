@@ -399,11 +399,14 @@ func (x *GatewayLoad) GetLatency() *Latency {
 
 // Latency has the number and the total duration of the requests for keys that a gateway has finished, also of failed ones.
 type Latency struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reads         int64                  `protobuf:"varint,1,opt,name=reads,proto3" json:"reads,omitempty"`
-	ReadSeconds   float64                `protobuf:"fixed64,2,opt,name=read_seconds,json=readSeconds,proto3" json:"read_seconds,omitempty"`
-	Writes        int64                  `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
-	WriteSeconds  float64                `protobuf:"fixed64,4,opt,name=write_seconds,json=writeSeconds,proto3" json:"write_seconds,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Reads        int64                  `protobuf:"varint,1,opt,name=reads,proto3" json:"reads,omitempty"`
+	ReadSeconds  float64                `protobuf:"fixed64,2,opt,name=read_seconds,json=readSeconds,proto3" json:"read_seconds,omitempty"`
+	Writes       int64                  `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
+	WriteSeconds float64                `protobuf:"fixed64,4,opt,name=write_seconds,json=writeSeconds,proto3" json:"write_seconds,omitempty"`
+	// Bucket n of these histograms ends at 2^(n/4) microseconds. Release 0.6.0 reports none.
+	ReadBuckets   []int64 `protobuf:"varint,5,rep,packed,name=read_buckets,json=readBuckets,proto3" json:"read_buckets,omitempty"`
+	WriteBuckets  []int64 `protobuf:"varint,6,rep,packed,name=write_buckets,json=writeBuckets,proto3" json:"write_buckets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -464,6 +467,20 @@ func (x *Latency) GetWriteSeconds() float64 {
 		return x.WriteSeconds
 	}
 	return 0
+}
+
+func (x *Latency) GetReadBuckets() []int64 {
+	if x != nil {
+		return x.ReadBuckets
+	}
+	return nil
+}
+
+func (x *Latency) GetWriteBuckets() []int64 {
+	if x != nil {
+		return x.WriteBuckets
+	}
+	return nil
 }
 
 // CacheLoad describes the cache of one gateway.
@@ -957,12 +974,14 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x05bytes\x18\x05 \x01(\x01R\x05bytes\x12\x16\n" +
 	"\x06events\x18\x06 \x01(\x01R\x06events\x123\n" +
 	"\x05cache\x18\a \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\x125\n" +
-	"\alatency\x18\b \x01(\v2\x1b.quartet.gateway.v1.LatencyR\alatency\"\x7f\n" +
+	"\alatency\x18\b \x01(\v2\x1b.quartet.gateway.v1.LatencyR\alatency\"\xc7\x01\n" +
 	"\aLatency\x12\x14\n" +
 	"\x05reads\x18\x01 \x01(\x03R\x05reads\x12!\n" +
 	"\fread_seconds\x18\x02 \x01(\x01R\vreadSeconds\x12\x16\n" +
 	"\x06writes\x18\x03 \x01(\x03R\x06writes\x12#\n" +
-	"\rwrite_seconds\x18\x04 \x01(\x01R\fwriteSeconds\"\x99\x01\n" +
+	"\rwrite_seconds\x18\x04 \x01(\x01R\fwriteSeconds\x12!\n" +
+	"\fread_buckets\x18\x05 \x03(\x03R\vreadBuckets\x12#\n" +
+	"\rwrite_buckets\x18\x06 \x03(\x03R\fwriteBuckets\"\x99\x01\n" +
 	"\tCacheLoad\x12\x12\n" +
 	"\x04hits\x18\x01 \x01(\x01R\x04hits\x12\x16\n" +
 	"\x06misses\x18\x02 \x01(\x01R\x06misses\x12\x14\n" +

@@ -41,7 +41,7 @@ func seePlots(p *page, cluster *harness.Cluster) {
 	defer c.Close()
 	p.follow("#views", "Overview")
 	p.sees("#plots", "^Activity of the whole cluster")
-	p.sees(writeLatency, "^–$")
+	p.sees(writeLatency, "^mean –, p99 –$")
 	p.sees(requests, `^\d(\.\d+)?/s$`)
 
 	ctx, cancel := context.WithCancel(p.ctx)
@@ -57,8 +57,9 @@ func seePlots(p *page, cluster *harness.Cluster) {
 		}
 	})
 	p.sees(requests, `^[\d,]{2,}/s$`)
-	p.sees(writeLatency, `\d ms$`)
-	p.sees(readLatency, `\d ms$`)
+	p.sees(writeLatency, `^mean \S+ ms, p99 \S+ ms$`)
+	p.sees(readLatency, `^mean \S+ ms, p99 \S+ ms$`)
+	p.sees(".plot:nth-of-type(3):has(.p99)", `Time to serve a write at all gateways.* ms \S+ ms 0 ms`)
 }
 
 func seeUsage(p *page) {

@@ -27,8 +27,8 @@ type sample struct {
 	Unix int64
 	// Writes is the rate of new revisions since the previous sample. Requests is the recent rate at all gateways.
 	Writes, Requests float64
-	// ReadMillis and WriteMillis are the recent mean latencies at all gateways. They are omitted without such requests.
-	ReadMillis, WriteMillis float64 `json:",omitzero"`
+	// These are the means and the 99th percentiles of the recent latencies at all gateways. Unknown values are omitted.
+	ReadMillis, WriteMillis, ReadP99Millis, WriteP99Millis float64 `json:",omitzero"`
 	// Behind is how many entries the slowest store lags.
 	Behind uint64
 }
@@ -82,6 +82,8 @@ func (s *samples) add(now reading) {
 	latency := load.TotalLatency(loads)
 	one.ReadMillis = 1000 * latency.ReadSeconds / float64(max(latency.Reads, 1))
 	one.WriteMillis = 1000 * latency.WriteSeconds / float64(max(latency.Writes, 1))
+	one.ReadP99Millis = load.P99Millis(latency.ReadBuckets, latency.Reads)
+	one.WriteP99Millis = load.P99Millis(latency.WriteBuckets, latency.Writes)
 	for _, m := range now.cluster.Members {
 		if m.Applied > 0 { // its store answers
 			one.Behind = max(one.Behind, m.Behind)

@@ -39,6 +39,27 @@ func TestSamplesCoverAllGateways(t *testing.T) {
 	}
 }
 
+func TestP99CoversAllGateways(t *testing.T) {
+	cluster := &gatewaypb.Cluster{}
+	var s samples
+	s.add(reading{time.Unix(0, 0), cluster})
+	for i, step := range []struct {
+		added       *gatewaypb.Latency
+		read, write float64
+	}{
+		{&gatewaypb.Latency{Reads: 99, ReadBuckets: []int64{32: 99}, Writes: 98, WriteBuckets: []int64{40: 98}}, 0.256, 1.024},
+		{&gatewaypb.Latency{Reads: 1, ReadBuckets: []int64{60: 1}, Writes: 2, WriteBuckets: []int64{48: 1, 60: 1}}, 0.256, 4.096},
+		{&gatewaypb.Latency{Writes: 50}, 0.256, 0}, // release 0.6.0
+	} {
+		cluster.Gateways = append(cluster.Gateways, &gatewaypb.Gateway{Load: &gatewaypb.GatewayLoad{Latency: step.added}})
+		s.add(reading{time.Unix(int64(i+1), 0), cluster})
+		got := s.all()[i]
+		if got.ReadP99Millis != step.read || got.WriteP99Millis != step.write {
+			t.Errorf("with %d gateways, got %+v, want %v and %v", i+1, got, step.read, step.write)
+		}
+	}
+}
+
 // fleetOf is an overview that counts the reports which it has read.
 type fleetOf struct {
 	gatewaypb.UnimplementedOverviewServer

@@ -2,6 +2,7 @@ package load
 
 import (
 	"context"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -48,15 +49,39 @@ func (m *Meter) Observe(r *request.Record) {
 }
 
 func (m *Meter) addLatency(writes bool, took time.Duration) {
+	bucket := int(math.Ceil(bucketsPerDoubling * math.Log2(max(1, took.Seconds()*1e6))))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if writes {
 		m.latency.Writes++
+		m.latency.WriteBuckets = addCounts(m.latency.WriteBuckets, bucket, 1)
 		m.latency.WriteSeconds += took.Seconds()
 	} else {
 		m.latency.Reads++
+		m.latency.ReadBuckets = addCounts(m.latency.ReadBuckets, bucket, 1)
 		m.latency.ReadSeconds += took.Seconds()
 	}
+}
+
+// addCounts adds counts to a histogram from the bucket first onwards, and returns the histogram.
+func addCounts(buckets []int64, first int, counts ...int64) []int64 {
+	buckets = append(buckets, make([]int64, max(0, first+len(counts)-len(buckets)))...)
+	for i, n := range counts {
+		buckets[first+i] += n
+	}
+	return buckets
+}
+
+// P99Millis returns an upper bound of the 99th percentile, or 0 if the histogram has less than 99 % of the requests.
+func P99Millis(buckets []int64, requests int64) float64 {
+	var counted int64
+	for i, n := range buckets {
+		counted += n
+		if 100*counted >= 99*requests {
+			return math.Exp2(float64(i)/bucketsPerDoubling) / 1000
+		}
+	}
+	return 0
 }
 
 // take ends a period, and returns its samples and its latency.

@@ -18,7 +18,8 @@ const (
 	// A gateway is missing when it has sent no period for periodsTTL.
 	periodsTTL = 3 * period
 	// lateWatchersMax limits the late watchers of one gateway.
-	lateWatchersMax = 100
+	lateWatchersMax    = 100
+	bucketsPerDoubling = 4 // of the histograms in gatewaypb.Latency
 )
 
 // EndPeriod returns the load since the previous call, for the gateway's report. It is not safe for concurrent use.

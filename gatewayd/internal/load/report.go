@@ -72,6 +72,8 @@ func TotalLatency[P interface{ GetLatency() *gatewaypb.Latency }](parts []P) *ga
 		total.ReadSeconds += l.GetReadSeconds()
 		total.Writes += l.GetWrites()
 		total.WriteSeconds += l.GetWriteSeconds()
+		total.ReadBuckets = addCounts(total.ReadBuckets, 0, l.GetReadBuckets()...)
+		total.WriteBuckets = addCounts(total.WriteBuckets, 0, l.GetWriteBuckets()...)
 	}
 	return total
 }

@@ -75,7 +75,7 @@ func TestLatencyCountsReadsAndWritesOfKeys(t *testing.T) {
 		serve(&pb.TxnRequest{Success: []*pb.RequestOp{read, put}}, 4*time.Second)
 		serve(&pb.DefragmentRequest{}, time.Hour)
 		got := Totals("g", []*gatewaypb.LoadPeriod{first, m.take()}).Latency
-		want := &gatewaypb.Latency{Reads: 1, ReadSeconds: 1, Writes: 2, WriteSeconds: 6}
+		want := &gatewaypb.Latency{Reads: 1, ReadSeconds: 1, Writes: 2, WriteSeconds: 6, ReadBuckets: []int64{80: 1}, WriteBuckets: []int64{84: 1, 88: 1}}
 		if !proto.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
 		}

@@ -6,9 +6,9 @@ import { number, time } from './format.js'
 export const series = [
   { field: 'Writes', name: 'Writes', unit: '/s', help: 'New revisions per second in the cluster' },
   { field: 'Requests', name: 'Requests', unit: '/s', help: 'Requests per second at all gateways' },
-  { field: 'WriteMillis', name: 'Write latency', unit: ' ms', help: 'Mean latency of the writes at all gateways' },
-  { field: 'ReadMillis', name: 'Read latency', unit: ' ms', help: 'Mean latency of the reads at all gateways' },
-  { field: 'Behind', name: 'Store lag', unit: '', help: 'Committed log entries that the slowest store has not applied' },
+  { field: 'WriteMillis', p99: 'WriteP99Millis', name: 'Write latency', unit: ' ms', help: 'Time to serve a write at all gateways: mean, and p99 (dashed)' },
+  { field: 'ReadMillis', p99: 'ReadP99Millis', name: 'Read latency', unit: ' ms', help: 'Time to serve a read at all gateways: mean, and p99 (dashed)' },
+  { field: 'Behind', name: 'Store lag', unit: ' entries', help: 'Committed log entries that the slowest store has not applied' },
 ]
 
 // axisTop rounds up to a number whose half is also round.
@@ -37,26 +37,26 @@ export class Plot {
       onblur: () => this.#select(null),
       onkeydown: event => this.#step({ ArrowLeft: -1, ArrowRight: 1 }[event.key]),
     }, this.#drawing, this.#cursor)
-    this.element = el('section.card.plot', el('h2', el('span', { title: series.help }, series.name), this.#value), this.#values, area, this.#times)
+    this.element = el('section.card.plot', el('h2', el('span', series.name), this.#value), el('p.soft', series.help), this.#values, area, this.#times)
   }
 
   update(samples) {
     this.#samples = samples
-    const top = axisTop(Math.max(0, ...samples.map(s => s[this.#series.field] ?? 0)))
-    fill(this.#values, [top, top / 2, 0].map(n => el('span', n.toLocaleString('en', { notation: 'compact' }))))
+    const top = axisTop(Math.max(0, ...samples.flatMap(s => [s[this.#series.field] ?? 0, s[this.#series.p99] ?? 0])))
+    fill(this.#values, [top, top / 2, 0].map(n => el('span', n.toLocaleString('en', { notation: 'compact' }) + this.#series.unit)))
     fill(this.#times, samples.length > 1 ? [0, 0.5, 1].map(share => el('span', time(this.#timeAt(share)))) : 'Collecting samples…')
-    fill(this.#drawing, svg('path', { d: 'M0 0H100M0 50H100M0 100H100' }), this.#lines(top).map(points => [
+    fill(this.#drawing, svg('path', { d: 'M0 0H100M0 50H100M0 100H100' }), this.#lines(this.#series.field, top).map(points => [
       svg('polygon', { points: `${points[0][0]},100 ${points.join(' ')} ${points.at(-1)[0]},100` }),
       svg('polyline', { points: [points[0], ...points].join(' ') }), // the repeated point draws a lone sample as a dot
-    ]))
+    ]), this.#lines(this.#series.p99, top).map(points => svg('polyline', { class: 'p99', points: [points[0], ...points].join(' ') })))
     this.#select(this.#selected)
   }
 
   // #lines returns lists of points. A sample without a value interrupts the line.
-  #lines(top) {
+  #lines(field, top) {
     const lines = [[]]
     for (const sample of this.#samples) {
-      const value = sample[this.#series.field]
+      const value = sample[field]
       if (value === undefined) lines.push([])
       else lines.at(-1).push([this.#percentOf(sample), 100 - value / top * 100])
     }
@@ -84,10 +84,10 @@ export class Plot {
   #select(unix) {
     this.#selected = unix
     const sample = this.#samples[this.#index()]
-    const value = sample?.[this.#series.field]
+    const [value, p99] = [this.#series.field, this.#series.p99].map(f => sample?.[f] === undefined ? '–' : number(sample[f]) + this.#series.unit)
     const marked = Boolean(unix && sample)
     this.#value.ariaLive = marked ? 'polite' : 'off'
-    fill(this.#value, marked && el('span.soft', `${time(sample.Unix)} `), value === undefined ? '–' : number(value) + this.#series.unit)
+    fill(this.#value, marked && el('span.soft', `${time(sample.Unix)} `), this.#series.p99 ? `mean ${value}, p99 ${p99}` : value)
     this.#cursor.hidden = !marked
     if (marked) this.#cursor.style.left = `${this.#percentOf(sample)}%`
   }
