@@ -153,7 +153,7 @@ services:
     restart: "no"
     user: "0:0"
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
-    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status]
     environment:
       <<: [*bucket, *tls]
       COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
@@ -179,7 +179,7 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data", ".:/clone:ro"]
+    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data", "tmp:/tmp", ".:/clone:ro"]
     network_mode: none
     depends_on: {certs: {condition: service_completed_successfully}}
 
@@ -194,13 +194,14 @@ services:
     <<: *backend
     command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls,
       "--consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m,
-      --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
+      --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, --backup-status-file=/tmp/backup-status, *log-level]
     environment:
       <<: *tls
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+    volumes: ["certs:/certs:ro", "tmp:/tmp:ro"]
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
     networks: [daemons, bus, clients]
@@ -308,7 +309,8 @@ services:
   backup:
     <<: *daemon
     profiles: [backup]
-    command: [backup, run, "--endpoints=gatewayd:2379", "--to=${QUARTET_BACKUP_URL:-/data/backups}", --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
+    command: [backup, run, "--endpoints=gatewayd:2379", "--to=${QUARTET_BACKUP_URL:-/data/backups}", --temp-dir=/data, "--metrics-listen=0.0.0.0:2490",
+      --status-file=/tmp/backup-status]
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379

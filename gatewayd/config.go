@@ -36,6 +36,8 @@ type Config struct {
 	AdvertiseClientURLs []string
 	// AdaptClientURLs makes the client URLs in a member list depend on the address that the client has dialed.
 	AdaptClientURLs bool
+	// BackupStatusFile is the file from which the status reads the age of the backup, or "".
+	BackupStatusFile string
 	// Fallback marks the gateway of a member that wants no clients. Member lists have its URLs only if the cluster has no
 	// separate gateway, or if the member is down. It has no flag.
 	Fallback bool
@@ -173,6 +175,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
 	c.TLS.AddFlags(fs)
 	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; host:port gets the scheme of the first --client-listen address; empty derives them from --client-listen")
+	fs.StringVar(&c.BackupStatusFile, "backup-status-file", c.BackupStatusFile, "the --status-file of \"quartet backup run\"; if it exists, the status shows the backup's age")
 	fs.BoolVar(&c.AdaptClientURLs, "adapt-client-urls", c.AdaptClientURLs, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "consensusd addresses or peer URLs of the cluster's members (required); one reachable member is enough to discover the others")
 	fs.StringVar(&c.Name, "name", c.Name, "unique name of this gateway, stable across restarts; empty derives it from the host name and the first --client-listen address")

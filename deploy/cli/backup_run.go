@@ -27,6 +27,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
@@ -75,6 +76,7 @@ next process waits 10 seconds before it takes the target over.`,
 	fs.DurationVar(&o.Retention, "retention", 7*24*time.Hour, "period that stays restorable; older files are deleted; 0 keeps all files")
 	fs.StringVar(&o.metricsListen, "metrics-listen", "", "address that serves /metrics, /health and /livez over HTTP; empty disables it")
 	fs.StringVar(&o.TempDir, "temp-dir", "", "directory that holds a snapshot and its compressed copy until the upload; the default is $TMPDIR or /tmp")
+	fs.StringVar(&o.StatusFile, "status-file", "", "file that records when the backup was last complete, for a gateway's --backup-status-file")
 	fs.StringArrayVar(&o.encryptTo, "encrypt-to", nil, "age public key, or file of such keys, to which the backup is encrypted; can be repeated")
 	o.client = addClientFlags(fs)
 	fs.StringVar(&o.password, "password", "", "password of --user, which is then only the name; $QUARTET_USER keeps a password out of the process list")
@@ -104,7 +106,15 @@ func (o *backupRunOptions) validate() (err error) {
 	if err != nil {
 		return fmt.Errorf("--temp-dir=%s: must be a writable directory: %w", o.TempDir, err)
 	}
-	return errors.Join(os.Remove(probe), o.log.Validate())
+	return errors.Join(os.Remove(probe), o.log.Validate(), expectBackup(o.StatusFile, true))
+}
+
+// expectBackup creates the status file of a wanted backup, unless it exists. The gateways then report a backup that never completes.
+func expectBackup(statusFile string, wanted bool) error {
+	if statusFile == "" || !wanted {
+		return nil
+	}
+	return filesys.WriteFile(filesys.OS(), statusFile, 0, nil)
 }
 
 // clientConfig adds --password and --insecure-skip-tls-verify to the client flags.

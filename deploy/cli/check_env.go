@@ -45,14 +45,15 @@ var tlsNeeds = [][]string{
 
 // envCheck is one run of check-env.
 type envCheck struct {
-	dirs              []string
-	backupDir, prefix string
-	user              int
-	members           bool
+	dirs                          []string
+	backupDir, prefix, statusFile string
+	user                          int
+	members, forget               bool
 
-	warnings  io.Writer
-	settings  map[string]string // as the user wrote them
-	overrides string            // the text of the user's override files
+	warnings    io.Writer
+	settings    map[string]string // as the user wrote them
+	overrides   string            // the text of the user's override files
+	wantsBackup bool              // a setting asks for a backup
 }
 
 // checkEnvCommand is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
@@ -64,11 +65,16 @@ func checkEnvCommand() *cobra.Command {
 	cmd.Flags().StringVar(&c.backupDir, "backup-dir", "", "path at which QUARTET_BACKUP_DIR is mounted")
 	cmd.Flags().StringVar(&c.prefix, "prefix", "", "prefix of the profiles' names")
 	cmd.Flags().BoolVar(&c.members, "members", false, "check for the profiles compact and single")
+	cmd.Flags().StringVar(&c.statusFile, "status-file", "", "the backup's status file, which is created if a setting asks for a backup")
+	cmd.Flags().BoolVar(&c.forget, "forget-backup", false, "only delete --status-file")
 	return cmd
 }
 
 func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	c.warnings = cmd.ErrOrStderr()
+	if c.forget {
+		return os.Remove(c.statusFile)
+	}
 	if c.members { // the service "check" has done the rest
 		return c.checkBackupRuns()
 	}
@@ -93,6 +99,7 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 	if err == nil {
 		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
+		err = expectBackup(c.statusFile, c.wantsBackup)
 	}
 	return err
 }
@@ -126,6 +133,7 @@ func (c *envCheck) checkBackupRuns() (err error) {
 		"QUARTET_BACKUP_DIR": isOn("QUARTET_BACKUP_DIR"), "QUARTET_BACKUP_URL": isOn("QUARTET_BACKUP_URL"),
 		"COMPOSE_PROFILES": active("backup") || isListed("backup", "COMPOSE_PROFILES"),
 	} {
+		c.wantsBackup = c.wantsBackup || (asks && !isIgnored(name))
 		switch {
 		case !asks || isIgnored(name):
 		case c.members || active("single") || active("compact"):

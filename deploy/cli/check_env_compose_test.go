@@ -25,6 +25,7 @@ var composeFiles = map[string]string{"": "../../docker-compose.yml", "quartet-":
 type composeService struct {
 	Command, Entrypoint, Volumes []string
 	Environment                  map[string]string
+	statusFile                   string // replaces the path in the container
 }
 
 func readComposeText(t *testing.T, path string) string {
@@ -73,7 +74,7 @@ func (s composeService) check(t *testing.T, files map[string]string) (output str
 		}
 	}
 	t.Setenv("QUARTET_TESTS", "")
-	output, err := executeForOutput(append(s.enter(t, files[".env"]), "--uid=0", "--dirs="+dir, "--backup-dir="+dir))
+	output, err := executeForOutput(append(s.enter(t, files[".env"]), "--uid=0", "--dirs="+dir, "--backup-dir="+dir, "--status-file="+s.statusFile))
 	return fmt.Sprint(output, err), err == nil
 }
 
@@ -265,5 +266,38 @@ func TestCheckEnvOfAnInclude(t *testing.T) {
 	out, passed := check.check(t, map[string]string{".env": "QUARTET_ROOT_PASSWORD="})
 	if passed || !strings.Contains(out, "Compose did not pass") || !strings.Contains(out, "ignores COMPOSE_PROFILES") {
 		t.Errorf("the check printed %s", out)
+	}
+}
+
+func TestCheckEnvRecordsThatABackupIsExpected(t *testing.T) {
+	clone := t.TempDir()
+	check := readComposeFile(t, composeFiles["quartet-"])["quartet-check"]
+	check.Command[slices.Index(check.Command, "--dirs=/clone")] = "--dirs=" + clone
+	for _, step := range []struct {
+		clone, application, status string
+		expected                   bool
+	}{
+		{},
+		{clone: "COMPOSE_PROFILES=backup", application: "COMPOSE_PROFILES=web", expected: true},
+		{clone: "COMPOSE_PROFILES=observability"},
+		{application: "COMPOSE_PROFILES=quartet-backup", expected: true},
+		{clone: "COMPOSE_PROFILES=backup", application: "COMPOSE_PROFILES=backup\nQUARTET_CHECK_IGNORE=COMPOSE_PROFILES"},
+		{application: "QUARTET_BACKUP_DIR=/srv", expected: true},
+		{application: "QUARTET_BACKUP_DIR=/srv", status: "1 31", expected: true},
+		{status: "1 31", expected: true},
+	} {
+		check.statusFile = filepath.Join(t.TempDir(), "status")
+		err := os.WriteFile(filepath.Join(clone, ".env"), []byte(step.clone), 0o600)
+		if err == nil && step.status != "" {
+			err = os.WriteFile(check.statusFile, []byte(step.status), 0o600)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		out, passed := check.check(t, map[string]string{".env": step.application})
+		status, err := os.ReadFile(check.statusFile)
+		if !passed || (err == nil) != step.expected || string(status) != step.status {
+			t.Errorf("after %+v, the status is %q, %v; the check printed %s", step, status, err, out)
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 
 	"github.com/quartet-kv/quartet/services/settings"
 )
@@ -36,6 +37,7 @@ func (c *envCheck) readSettings() {
 		}
 		if i == 0 && c.prefix != "" && lines["COMPOSE_PROFILES"] != "" {
 			c.warn("an include ignores COMPOSE_PROFILES in the clone's .env; set it in the application's .env")
+			c.wantsBackup = strings.Contains(lines["COMPOSE_PROFILES"], "backup") && !isIgnored("COMPOSE_PROFILES")
 		}
 		paths, _ := filepath.Glob(filepath.Join(dir, "*compose.override.y*ml")) // the pattern is valid
 		for _, path := range paths {

@@ -132,7 +132,7 @@ services:
     restart: "no"
     user: "0:0"
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
-    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, "--prefix=quartet-", "--dirs=/parent,/application"]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status, "--prefix=quartet-", "--dirs=/parent,/application"]
     environment:
       <<: [*bucket, *tls]
       COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
@@ -158,7 +158,7 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "../..:/clone:ro", "../../..:/parent:ro", "${PWD:-../../..}:/application:ro"]
+    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-tmp:/tmp", "../..:/clone:ro", "../../..:/parent:ro", "${PWD:-../../..}:/application:ro"]
     network_mode: none
     depends_on: {quartet-certs: {condition: service_completed_successfully}}
   quartet-check-members:
@@ -169,13 +169,14 @@ services:
     depends_on: {quartet-check: {condition: service_completed_successfully}}
   quartet-gatewayd:
     <<: *backend
-    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls, "--consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480", "--nats=nats://quartet-nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, *log-level]
+    command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls, "--consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480", "--nats=nats://quartet-nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, --backup-status-file=/tmp/backup-status, *log-level]
     environment:
       <<: *tls
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+    volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp:ro"]
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
     networks: [quartet-daemons, quartet-bus, quartet-clients]
@@ -264,7 +265,7 @@ services:
   quartet-backup:
     <<: *daemon
     profiles: [quartet-backup]
-    command: [backup, run, "--endpoints=quartet-gatewayd:2379", "--to=${QUARTET_BACKUP_URL:-/data/backups}", --temp-dir=/data, "--metrics-listen=0.0.0.0:2490"]
+    command: [backup, run, "--endpoints=quartet-gatewayd:2379", "--to=${QUARTET_BACKUP_URL:-/data/backups}", --temp-dir=/data, "--metrics-listen=0.0.0.0:2490", --status-file=/tmp/backup-status]
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379

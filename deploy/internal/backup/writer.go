@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/progress"
 )
 
@@ -41,7 +42,7 @@ type Source interface {
 type Config struct {
 	FlushInterval, BaseInterval, Retention time.Duration
 	BaseBytes                              int64
-	TempDir                                string
+	TempDir, StatusFile                    string
 	Recipients                             Recipients
 }
 
@@ -78,6 +79,18 @@ func (w *Writer) Health() error {
 		return fmt.Errorf("the backup is %v behind the source", lag.Round(time.Second))
 	}
 	return nil
+}
+
+// recordStatus writes two numbers to the status file: the Unix time at which the target was last complete, and the age in
+// seconds up to which the backup is healthy. An empty file means that a backup is expected.
+func (w *Writer) recordStatus() error {
+	w.status.mu.Lock()
+	complete := w.status.complete
+	w.status.mu.Unlock()
+	if complete.IsZero() || w.config.StatusFile == "" {
+		return nil
+	}
+	return filesys.ReplaceFile(filesys.OS(), w.config.StatusFile, fmt.Appendf(nil, "%d %.0f\n", complete.Unix(), (w.config.FlushInterval+healthyLagMax).Seconds()))
 }
 
 // Run writes the backup until ctx ends, then uploads the buffered changes and releases the target. Once Run owns the
@@ -131,7 +144,7 @@ func (w *Writer) tempDirOf(owner string) string {
 
 var errReleased = errors.New("the target is released")
 
-// heartbeat renews the lock until finished is closed. It then releases the lock and returns errReleased.
+// heartbeat renews the status file and the lock until finished is closed. It then releases the lock and returns errReleased.
 func (w *Writer) heartbeat(ctx context.Context, finished <-chan struct{}) error {
 	ticker := time.NewTicker(heartbeatInterval)
 	defer ticker.Stop()
@@ -146,7 +159,11 @@ func (w *Writer) heartbeat(ctx context.Context, finished <-chan struct{}) error 
 			return errReleased
 		case <-ticker.C:
 		}
-		err := w.lock.renew(ctx, w.status.currentHead())
+		err := w.recordStatus()
+		if err != nil {
+			w.failed(ctx, "writing the status file", err)
+		}
+		err = w.lock.renew(ctx, w.status.currentHead())
 		w.targetDown.Store(err != nil)
 		switch {
 		case err == nil:

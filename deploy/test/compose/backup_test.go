@@ -24,6 +24,7 @@ func TestKeptCluster(t *testing.T) {
 	backup, restore := c.blocks("Compact and back up"), c.blocks("Restore")
 	c.shell(backup[0])
 	c.waitHealthy("backup")
+	c.followBackupFinding()
 	c.requirePublicCAs("backup")
 	cl := c.client(c.addr(balancerPort))
 	c.put(cl, "in the snapshot")
@@ -63,6 +64,33 @@ func TestKeptCluster(t *testing.T) {
 	if !strings.Contains(c.shell("etcdctl --cacert ca.crt get /hello 2>&1 || true"), "user name is empty") {
 		t.Error("a client without a user was not refused")
 	}
+}
+
+// followBackupFinding loses a running backup in a restart, ends it on purpose, asks for it without starting it, and starts it.
+func (c *composed) followBackupFinding() {
+	shows := func(pattern string) {
+		c.watch("a backup finding like "+pattern, func(v view) bool {
+			var text string
+			for _, f := range v.Findings {
+				if f.Kind == "backup" {
+					text += f.Severity + ": " + f.Detail
+				}
+			}
+			return regexp.MustCompile(pattern).MatchString(text)
+		})
+	}
+	shows(`^info: .* \ds ago`)
+	c.compose("down")
+	c.set("COMPOSE_PROFILES", "")
+	c.compose("up", "--detach")
+	shows(`^ticket: .* ago`)
+	c.shell(c.blocks("End the backup")[0])
+	shows(`^$`)
+	c.set("COMPOSE_PROFILES", "backup")
+	c.compose("run", "--rm", "-T", "check")
+	shows(`^ticket: .* none has completed`)
+	c.compose("up", "--detach")
+	shows(`^info: .* \ds ago`)
 }
 
 // TestAutomaticCompaction checks that the variables reach the cluster and the profile single.

@@ -194,6 +194,7 @@ func TestApplication(t *testing.T) {
 type view struct {
 	Members  []member
 	Gateways []struct{}
+	Findings []struct{ Severity, Kind, Detail string }
 }
 
 type member struct{ ID, Name, Role, Engine, Trouble string }

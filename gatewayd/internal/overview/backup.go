@@ -1,5 +1,33 @@
 package overview
 
-import "github.com/quartet-kv/quartet/proto/gatewaypb"
+import (
+	"fmt"
+	"os"
+	"time"
 
-func (s *Server) backupFindings() []*gatewaypb.Finding { return nil }
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+// backupFindings reports the age of the backup. recordStatus in deploy/internal/backup defines the file's format.
+func (s *Server) backupFindings() []*gatewaypb.Finding {
+	text, err := os.ReadFile(s.BackupFile)
+	if os.IsNotExist(err) {
+		return nil
+	}
+	var complete, secondsMax int64
+	_, invalid := fmt.Sscan(string(text), &complete, &secondsMax)
+	age := time.Since(time.Unix(complete, 0)).Truncate(time.Second)
+	f := &gatewaypb.Finding{Severity: "info", Kind: "backup", Subject: "backup", Detail: fmt.Sprintf("the backup was last complete %v ago", age)}
+	switch {
+	case err != nil:
+		f.Detail = "reading the backup's age failed: " + err.Error()
+	case invalid != nil:
+		f.Detail = "a backup is configured, but none has completed"
+	case age.Abs().Seconds() <= float64(secondsMax): // a clock that was set back must not hide a stop
+		return []*gatewaypb.Finding{f}
+	}
+	f.Severity = "ticket"
+	f.Remedy = "Start the backup, or read its log. With Compose's include, set COMPOSE_PROFILES=quartet-backup in the application's .env. " +
+		`To run without a backup, see "End the backup" in deploy/docs/compose.md.`
+	return []*gatewaypb.Finding{f}
+}
