@@ -8,7 +8,7 @@ export const series = [
   { field: 'Requests', name: 'Requests', unit: '/s', help: 'Requests per second at all gateways' },
   { field: 'WriteMillis', p99: 'WriteP99Millis', name: 'Write latency', unit: ' ms', help: 'Time to serve a write at all gateways: mean, and p99 (dashed)' },
   { field: 'ReadMillis', p99: 'ReadP99Millis', name: 'Read latency', unit: ' ms', help: 'Time to serve a read at all gateways: mean, and p99 (dashed)' },
-  { field: 'Behind', name: 'Store lag', unit: ' entries', help: 'Committed log entries that the slowest store has not applied' },
+  { field: 'Behind', name: 'Store lag (entries)', unit: '', help: 'Committed log entries that the slowest store has not applied' },
 ]
 
 // axisTop rounds up to a number whose half is also round.
