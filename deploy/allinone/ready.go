@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/dial"
 )
@@ -19,12 +20,12 @@ const (
 	readyPause = 10 * time.Millisecond
 )
 
-// WaitReady returns when a linearizable read works, or lacks only a permission, at every client address, or
-// with the last refusal when ctx ends.
+// WaitReady returns when a linearizable read works, or lacks only a permission, at every client address. It then waits up
+// to 30 seconds until all founding members vote. It returns an error if ctx ends first.
 func WaitReady(ctx context.Context, addrs []string) error {
 	dialer := dial.NewGRPC()
 	defer dialer.Close()
-	for _, addr := range addrs {
+	for i, addr := range addrs {
 		conn, err := dialer.Dial(addr, dial.Control)
 		if err != nil {
 			return err
@@ -41,6 +42,9 @@ func WaitReady(ctx context.Context, addrs []string) error {
 			if clock.Sleep(ctx, readyPause) != nil {
 				return fmt.Errorf("%s is not ready: %w", addr, err)
 			}
+		}
+		if i == len(addrs)-1 {
+			return assembly.AwaitFounders(ctx, conn)
 		}
 	}
 	return nil

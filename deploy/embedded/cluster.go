@@ -21,6 +21,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/stored"
@@ -56,7 +57,7 @@ type Cluster struct {
 	members []*member // nil after Close
 }
 
-// Start returns when every member serves linearizable reads. ctx bounds only that wait. The caller must call Close.
+// Start returns when every member votes and serves linearizable reads. ctx bounds only that wait. The caller must call Close.
 func Start(ctx context.Context, config Config) (*Cluster, error) {
 	if err := config.complete(); err != nil {
 		return nil, err
@@ -135,7 +136,10 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		}
 	}
 	c.client, err = clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop()})
-	return err
+	if err != nil {
+		return err
+	}
+	return assembly.AwaitFounders(ctx, c.client.ActiveConnection())
 }
 
 // Endpoints returns the host:port of each member. A restart keeps the member's endpoint.

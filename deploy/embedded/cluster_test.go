@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -93,4 +95,19 @@ func TestDataOutlastsCloseAndRefusedStarts(t *testing.T) {
 	if do(t, c, 0, clientv3.OpGet("k")).Get().Count != 1 {
 		t.Fatal("the key is gone")
 	}
+}
+
+// A member without a log joins as a learner, like a founder that misses the first election.
+func TestStartWaitsForAllVotes(t *testing.T) {
+	t.Parallel()
+	config := embedded.Config{Members: 3, DataDir: t.TempDir()}
+	c, err := embedded.Start(t.Context(), config)
+	must(t, err)
+	must(t, c.Close())
+	must(t, os.RemoveAll(filepath.Join(config.DataDir, "member-2-of-3")))
+	c, err = embedded.Start(t.Context(), config)
+	must(t, err)
+	defer c.Close()
+	must(t, c.Isolate(0))
+	do(t, c, 1, clientv3.OpPut("k", "v"))
 }

@@ -3,18 +3,24 @@
 package assembly
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"maps"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -171,4 +177,27 @@ func (m *Member) Discard() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = m.Run(ctx) // the caller has the error that matters
+}
+
+// AwaitFounders waits until the members that started late or without a log have been promoted, and all members know
+// that. It gives up after waitMax, because a broken member must not prevent a start, and at once if auth hides the members.
+func AwaitFounders(ctx context.Context, gateway grpc.ClientConnInterface) error {
+	const waitMax = 30 * time.Second
+	limited, cancel := context.WithTimeout(ctx, waitMax)
+	defer cancel()
+	var promoted uint64 // an index that includes all promotions
+	for ; limited.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		cluster, err := gatewaypb.NewOverviewClient(gateway).Get(limited, &gatewaypb.GetRequest{})
+		late := func(m *gatewaypb.Member) bool {
+			return m.Name != "" && (m.Role == "joining" || m.Role == "follower" && !m.RaftRunning)
+		}
+		if len(cluster.GetMembers()) > 0 && promoted == 0 && !slices.ContainsFunc(cluster.Members, late) {
+			promoted = slices.MaxFunc(cluster.Members, func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Commit, b.Commit) }).Commit
+		}
+		behind := func(m *gatewaypb.Member) bool { return m.RaftRunning && m.Commit < promoted }
+		if errors.Is(err, rpctypes.ErrGRPCUserEmpty) || err == nil && promoted > 0 && !slices.ContainsFunc(cluster.Members, behind) {
+			break
+		}
+	}
+	return ctx.Err()
 }
