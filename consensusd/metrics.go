@@ -64,7 +64,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 			Snapshots:     counter("snapshots_sent_total", "Raft snapshots sent to members that needed truncated log entries."),
 			PreVotes:      byLabel("pre_votes_total", "result", "Pre-votes that this member requested (sought), or granted or refused to other members."),
 			Candidates:    candidates,
-			Yields:        counter("yielded_leaderships_total", "Leadership transfers caused by a stalled disk or a missing store."),
+			Yields:        counter("yielded_leaderships_total", "Leadership transfers caused by a stalled or nearly full disk, or a missing store."),
 		},
 		deliver: deliver.Metrics{
 			Entries: counter("delivered_entries_total", "Committed log entries sent to stores."),

@@ -140,7 +140,7 @@ func Start(ctx context.Context, opts Options) (*Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	err = c.Launch(ctx)
-	if err == nil && c.own && (opts.SelfHeal && opts.Kind == Compact || c.spread()) { // "quartet up" waits by itself
+	if err == nil && c.own && ((opts.SelfHeal && opts.Kind == Compact) || c.spread()) { // "quartet up" waits by itself
 		err = c.waitFoundersVote(ctx)
 	}
 	if err != nil {

@@ -186,6 +186,7 @@ type Report struct {
 	Newest []*logpb.Fingerprint `protobuf:"bytes,18,rep,name=newest,proto3" json:"newest,omitempty"`
 	// Lineage describes the member's whole log. It is set in the first message of a stream, and in the first after a change.
 	Lineage       *logpb.Lineage `protobuf:"bytes,19,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	LogRoom       uint64         `protobuf:"varint,20,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // in bytes; 0 if the log's disk is nearly full, and in releases up to 0.6.0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -353,6 +354,13 @@ func (x *Report) GetLineage() *logpb.Lineage {
 	return nil
 }
 
+func (x *Report) GetLogRoom() uint64 {
+	if x != nil {
+		return x.LogRoom
+	}
+	return 0
+}
+
 type SendResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -404,7 +412,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
 	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
-	"\x04seed\x18\t \x01(\x04R\x04seed\"\x9a\x05\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\xb5\x05\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
@@ -425,7 +433,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x123\n" +
 	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x123\n" +
 	"\x06newest\x18\x12 \x03(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\x121\n" +
-	"\alineage\x18\x13 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\"\x0e\n" +
+	"\alineage\x18\x13 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12\x19\n" +
+	"\blog_room\x18\x14 \x01(\x04R\alogRoom\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"

@@ -86,6 +86,9 @@ func (n *Node) updateCluster() {
 		LogFull: n.needsPause(size), Members: n.appender.members.Load(), Acknowledged: n.acknowledgements(),
 		SlowestWrite: int64(n.fitness.slowWrite), Priority: n.priority(), FlappingFor: int64(max(n.flapping.local-n.deps.Clock.Now(), 0)),
 	}
+	if !n.fitness.short {
+		report.LogRoom = n.fitness.room
+	}
 	if m := n.snapshots.held; m != nil {
 		report.Snapshot = m.GetSnapshot().GetMetadata().GetIndex()
 	}
@@ -117,40 +120,33 @@ func (n *Node) sendReport(r *peerpb.Report) {
 	n.deps.Sender.SetReport(r)
 }
 
-// choosePublisher names the leader's own store, which is told of a commit
-// first, else the furthest of those heard lately.
+// choosePublisher prefers the local store, which learns of a commit first, and then the furthest store of a reachable member.
 func (n *Node) choosePublisher(own deliver.Progress) uint64 {
 	if own.Attached {
 		return n.cfg.ID.Member
 	}
 	var best, applied uint64
-	since := n.deps.Clock.Now() - time.Duration(n.cfg.ElectionTicks)*n.cfg.Tick
 	for _, m := range n.state.Members {
-		r, ok := n.cluster.reports[m.Id]
-		if ok && r.StoreAttached && n.cluster.heard[m.Id] >= since && (best == 0 || r.Applied > applied) {
+		r := n.cluster.reports[m.Id]
+		if r.GetStoreAttached() && n.heardWithin(m.Id, n.cfg.ElectionTicks) && (best == 0 || r.Applied > applied) {
 			best, applied = m.Id, r.Applied
 		}
 	}
 	return best
 }
 
-// truncatable is the index below which logs may go: never above what the stores of
-// a quorum have. What any member lacks, in its log or its store, stays as well, as
-// long as that is not too much to keep. Whoever needs more is sent a snapshot, and
-// its store is filled by another one.
+// truncatable returns the index below which the logs may be truncated. It is at most quorumSynced. Entries that a member's
+// log or store lacks are kept up to a size limit. Beyond that limit, the member needs a snapshot and a state transfer.
 func (n *Node) truncatable(own deliver.Progress, size uint64) uint64 {
 	least := n.cluster.quorumSynced
 	if size < n.cfg.LogLagBytes {
 		least = min(least, uint64(own.Synced))
 	}
 	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		needs := pr.Match
-		if r, ok := n.cluster.reports[id]; !ok {
-			needs = 0
-		} else if pr.State == tracker.StateSnapshot {
-			needs = pr.PendingSnapshot // its store is being filled
-		} else {
-			needs = min(needs, r.Synced)
+		r := n.cluster.reports[id]
+		needs := min(pr.Match, r.GetSynced())
+		if r != nil && pr.State == tracker.StateSnapshot {
+			needs = pr.PendingSnapshot // its store is receiving a state transfer
 		}
 		waitMax := n.cfg.LogLagBytes
 		if pr.State == tracker.StateSnapshot && n.heardWithin(id, n.cfg.ElectionTicks) {
@@ -163,18 +159,14 @@ func (n *Node) truncatable(own deliver.Progress, size uint64) uint64 {
 	return n.withTail(least)
 }
 
-// quorumSynced is what the stores of a quorum have synced: no loss of a minority's
-// disks can cost it.
+// quorumSynced returns the index that the stores of a quorum have synced. It survives the loss of any minority of disks.
 func (n *Node) quorumSynced(own deliver.Progress) uint64 {
 	var synced []uint64
 	for _, id := range n.conf.GetVoters() {
-		switch r := n.cluster.reports[id]; {
-		case id == n.cfg.ID.Member:
+		if id == n.cfg.ID.Member {
 			synced = append(synced, uint64(own.Synced))
-		case r != nil:
-			synced = append(synced, r.Synced)
-		default:
-			synced = append(synced, 0)
+		} else {
+			synced = append(synced, n.cluster.reports[id].GetSynced())
 		}
 	}
 	if len(synced) == 0 {

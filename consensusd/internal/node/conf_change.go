@@ -173,19 +173,14 @@ func (n *Node) tellSender() {
 	n.deps.Sender.SetMembers(s, n.self())
 }
 
-// settled is the index of the membership once a quorum of its voters has it on disk, and
-// 0 before; see dismiss. The leader asks.
+// settled returns the index of the membership once a quorum of its voters has it on disk, and 0 before; see dismiss.
 func (n *Node) settled() uint64 {
-	know := 0
-	for _, id := range n.conf.GetVoters() {
-		has := n.cluster.reports[id].GetMembers()
+	know := n.countVoters(func(id uint64) bool {
 		if id == n.cfg.ID.Member {
-			has = n.appender.members.Load()
+			return n.appender.members.Load() >= n.state.Index
 		}
-		if has >= n.state.Index {
-			know++
-		}
-	}
+		return n.cluster.reports[id].GetMembers() >= n.state.Index
+	})
 	if know < quorum(len(n.conf.GetVoters())) {
 		return 0
 	}

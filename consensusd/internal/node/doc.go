@@ -100,6 +100,7 @@
 //   - Its store has been detached for storeLossMax. The target must have a store.
 //   - One write to the log has taken longer than DiskStallMax. The target must have written entries that
 //     are still waiting here, because an election does not help if all disks are stalled.
+//   - Its log's disk is nearly full, or has less than ampleRoom and the log is full. The target must report twice the room.
 //   - A healthy voter that has caught up reports a higher priority.
 //
 // # Truncation

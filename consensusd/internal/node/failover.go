@@ -154,12 +154,9 @@ func (n *Node) isolated() bool {
 // tickIsolation tells the followers of an isolated leader to forget it. If only the path to the leader is broken,
 // its heartbeats would keep them waiting until Raft's quorum check, and then for another election timeout.
 func (n *Node) tickIsolation() {
-	i, voters, heard := &n.isolation, n.conf.GetVoters(), 0
-	for _, id := range voters {
-		if id == n.cfg.ID.Member || n.heardWithin(id, 1) {
-			heard++
-		}
-	}
+	i := &n.isolation
+	voters := n.conf.GetVoters()
+	heard := n.countVoters(func(id uint64) bool { return id == n.cfg.ID.Member || n.heardWithin(id, 1) })
 	leading := n.role == raft.StateLeader
 	switch {
 	case leading && (i.term != n.term || heard >= quorum(len(voters))):

@@ -178,14 +178,9 @@ func (n *Node) ListMembers(ctx context.Context) (membership.State, error) {
 
 func quorum(voters int) int { return voters/2 + 1 }
 
-// urlTaken tells whether another member has one of the row's peer URLs.
+// urlTaken reports whether another member has one of the row's peer URLs.
 func (n *Node) urlTaken(row *consensuspb.Member) bool {
-	for _, m := range n.state.Members {
-		if m.Id != row.Id && slices.ContainsFunc(row.PeerUrls, func(u string) bool { return slices.Contains(m.PeerUrls, u) }) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(n.state.Members, func(m *consensuspb.Member) bool { return m.Id != row.Id && membership.ShareURL(m, row) })
 }
 
 // learners counts those that clients see as such.
@@ -214,15 +209,22 @@ func (n *Node) voters(without uint64) (all, started int) {
 	return all, started
 }
 
-// activeVoters are those of the quorum that were heard within an election
-// timeout, this member included.
-func (n *Node) activeVoters() (count int) {
+func (n *Node) countVoters(counts func(id uint64) bool) (count int) {
 	for _, id := range n.conf.GetVoters() {
-		if id == n.cfg.ID.Member || n.heardWithin(id, n.cfg.ElectionTicks) {
+		if counts(id) {
 			count++
 		}
 	}
 	return count
+}
+
+func (n *Node) activeVoters() int {
+	return n.countVoters(func(id uint64) bool { return n.active(id, n.cfg.ElectionTicks) })
+}
+
+// active reports whether id is this member, or a peer that was heard within some ticks and is still connected.
+func (n *Node) active(id uint64, ticks int) bool {
+	return id == n.cfg.ID.Member || (n.heardWithin(id, ticks) && n.deps.Sender.Trouble(id) == "")
 }
 
 func (n *Node) heardWithin(id uint64, ticks int) bool {
@@ -242,7 +244,7 @@ func (n *Node) mayAdd(voter bool) error {
 	return nil
 }
 
-// mayRemove: those that are left must be a quorum.
+// mayRemove refuses a removal unless a quorum of the remaining voters has started and is active.
 func (n *Node) mayRemove(m *consensuspb.Member) error {
 	if !n.cfg.StrictReconfig || m.Learner {
 		return nil
@@ -250,10 +252,7 @@ func (n *Node) mayRemove(m *consensuspb.Member) error {
 	if all, started := n.voters(m.Id); started < quorum(all) {
 		return errs.ErrMemberNotEnoughStarted
 	}
-	active := n.activeVoters()
-	if m.Id == n.cfg.ID.Member || n.heardWithin(m.Id, n.cfg.ElectionTicks) {
-		active--
-	}
+	active := n.countVoters(func(id uint64) bool { return id != m.Id && n.active(id, n.cfg.ElectionTicks) })
 	if active < quorum(len(n.conf.GetVoters())-1) {
 		return rpctypes.ErrGRPCUnhealthy
 	}

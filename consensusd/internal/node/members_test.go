@@ -222,3 +222,55 @@ func TestRemovedLeaderHandsOver(t *testing.T) {
 		t.Errorf("started again it ends with %v", end)
 	}
 }
+
+// The leader has heard the stopped member within the last tick.
+func TestDisconnectedMemberCountsForNoChange(t *testing.T) {
+	for name, test := range map[string]struct {
+		stopped []int // indexes of the two followers and the learner
+		remove  bool  // the first follower, instead of promoting the learner
+		want    error
+	}{
+		"remove the other voter":      {[]int{1}, true, rpctypes.ErrGRPCUnhealthy},
+		"remove the stopped voter":    {[]int{0}, true, nil},
+		"promote the stopped learner": {[]int{2}, false, rpctypes.ErrGRPCLearnerNotReady},
+		"promote without a quorum":    {[]int{0, 1}, false, errs.ErrMemberNotEnoughStarted},
+		"promote with a quorum":       {[]int{0}, false, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 1, 3)
+			w.listed()
+			learner := row(9)
+			learner.Learner = true
+			state, err := w.addMember(learner)
+			if err != nil {
+				t.Fatal(err)
+			}
+			w.add(learner.Id).join(state)
+			w.run(2 * electionTicks)
+			others := w.followers(w.waitLeader())
+			for _, i := range test.stopped {
+				others[i].crash()
+				others[i].trouble = "connection refused"
+			}
+			if test.remove {
+				_, err = w.removeMember(others[0].id)
+			} else {
+				_, err = w.promoteMember(learner.Id)
+			}
+			if !errors.Is(err, test.want) {
+				t.Errorf("the change returned %v, want %v", err, test.want)
+			}
+		})
+	}
+}
+
+func TestDisconnectedMemberIsNoSuccessor(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.listed()
+	lead := w.waitLeader()
+	others := w.followers(lead)
+	others[0].crash()
+	others[0].trouble = "connection refused"
+	lead.node.HandOver()
+	w.until("the running follower leads", 2, func() bool { return w.leader() == others[1] })
+}

@@ -69,7 +69,7 @@ type Metrics struct {
 	// PreVotes by what became of them: "sought" by this member; "granted" and
 	// "refused" by it to others. Silence is a refusal: that of one who hears a leader.
 	PreVotes *prometheus.CounterVec
-	Yields   prometheus.Counter // leaderships handed over because the disk stalled or the store was gone
+	Yields   prometheus.Counter // leaderships handed over because the disk stalled or lacked room, or the store was gone
 	// Candidates are the members that wait to become voters by themselves, by reason;
 	// see promote.go. On all but the leader there are none.
 	Candidates *prometheus.GaugeVec

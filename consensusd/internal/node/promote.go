@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
@@ -134,23 +133,18 @@ func (n *Node) promoteByItself(id uint64) {
 	}})
 }
 
-// behind is what a learner lacks to be a voter, "" when nothing.
+// behind returns why a learner cannot be promoted, or "" if it is ready.
 func (n *Node) behind(m *consensuspb.Member) string {
 	if m.Log == 0 {
 		return waitNotStarted
 	}
 	report := n.cluster.reports[m.Id]
-	if report == nil || !n.heardWithin(m.Id, handoverFresh) {
+	if report == nil || !n.active(m.Id, handoverFresh) {
 		return waitUnreachable
 	}
-	var match uint64
-	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id == m.Id && pr.State == tracker.StateReplicate {
-			match = pr.Match
-		}
-	})
+	pr := n.raw.Status().Progress[m.Id]
 	switch {
-	case match+promoteLagMax < n.delivered || match == 0:
+	case pr.State != tracker.StateReplicate || pr.Match+promoteLagMax < n.delivered || pr.Match == 0:
 		return waitLogBehind
 	case !report.StoreAttached:
 		return waitStoreMissing

@@ -3,6 +3,8 @@ package node_test
 import (
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/consensusd/internal/node"
 )
 
 const (
@@ -87,4 +89,67 @@ func TestStalledMajorityIsReported(t *testing.T) {
 	follower.stalled = false
 	c.write(2)
 	lead.expectShortages("", "")
+}
+
+// setFree gives the log a disk of 64 MiB.
+func (m *machine) setFree(free uint64) { m.node.SetSpace(m.world.t.Context(), 64*mib, free) }
+
+// expectLeader waits until m leads, and fails if there is an election in the following minute.
+func (c *capped) expectLeader(m *machine) {
+	c.t.Helper()
+	c.until("the expected member leads", 5*electionTicks, func() bool { return c.leader() == m })
+	term := m.term()
+	c.run(60 * electionTicks)
+	if m.term() != term {
+		c.t.Fatalf("the term went from %d to %d", term, m.term())
+	}
+}
+
+func TestLeaderWithoutRoomYieldsOnlyToABetterMember(t *testing.T) {
+	c, lead, follower, _ := newRoomy(t) // the third member reports no room, like release 0.6.0
+	lead.setFree(3 * mib)
+	follower.setFree(12 * mib)
+	c.expectLeader(lead)
+
+	lead.setFree(15 * mib)
+	follower.setFree(17 * mib)
+	c.expectLeader(lead)
+
+	follower.store.gone = true
+	follower.setFree(60 * mib)
+	c.expectLeader(lead)
+
+	follower.stalled = true
+	c.write(1)
+	follower.store.gone = false
+	taken, _ := c.write(electionTicks)
+	if taken != 4*electionTicks {
+		t.Fatalf("%d proposals were taken beside a follower that is behind", taken)
+	}
+	follower.stalled = false
+	c.expectLeader(follower)
+}
+
+func TestPriorityWaitsForRoom(t *testing.T) {
+	c := newCapped(t, 1, func(cfg *node.Config) {
+		if cfg.ID.Member == 3 {
+			cfg.LeaderPriority = 1
+		}
+	})
+	other := c.waitLeader()
+	preferred := c.find(3)
+	other.setFree(60 * mib)
+	preferred.setFree(3 * mib)
+	c.expectLeader(other)
+	preferred.setFree(20 * mib)
+	c.expectLeader(preferred)
+
+	// The disk is not nearly full, but too small for the load.
+	preferred.log.DiskBytes = smallRoom
+	c.lazily(true)
+	c.write(3 * electionTicks)
+	c.lazily(false)
+	c.expectLeader(other)
+	preferred.setFree(60 * mib)
+	c.expectLeader(preferred)
 }

@@ -46,13 +46,13 @@ func (n *Node) startHandover() {
 	n.handOverTo(to, "this member is stopping")
 }
 
-// successor returns the best next leader among the voters that were heard recently and are suitable, or 0. It
+// successor returns the best next leader among the voters that are active and suitable, or 0. It
 // prefers a higher priority, and then a longer log. If suitable is nil, all voters are suitable.
 func (n *Node) successor(suitable func(id uint64, pr tracker.Progress) bool) (best uint64) {
 	var match uint64
 	var priority uint32
 	n.raw.WithProgress(func(id uint64, typ raft.ProgressType, pr tracker.Progress) {
-		if id == n.cfg.ID.Member || typ != raft.ProgressTypePeer || !n.heardWithin(id, handoverFresh) || suitable != nil && !suitable(id, pr) {
+		if id == n.cfg.ID.Member || typ != raft.ProgressTypePeer || !n.active(id, handoverFresh) || (suitable != nil && !suitable(id, pr)) {
 			return
 		}
 		if p := n.priorityOf(id, pr); best == 0 || p > priority || p == priority && pr.Match > match {
@@ -67,19 +67,16 @@ func (n *Node) handOverTo(peer uint64, why string) {
 	n.raw.TransferLeader(peer)
 }
 
-// maybeUrge tells the next leader again to campaign. The first word may be lost, and raft
-// drops it where a change of the membership is still to be applied; until an election
-// timeout ends the attempt, nothing can be proposed. It is called each tick.
+// maybeUrge repeats MsgTimeoutNow at each tick of a leadership transfer. The first message may be lost, and Raft drops it
+// while a membership change is unapplied. Proposals would then be refused for an election timeout.
 func (n *Node) maybeUrge() {
 	to := n.raw.BasicStatus().LeadTransferee
 	if to == raft.None || n.role != raft.StateLeader {
 		return
 	}
-	n.raw.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id == to && pr.Match == n.last { // else raft tells it once it has everything
-			n.deps.Sender.Send([]*raftpb.Message{{Type: raftpb.MsgTimeoutNow.Enum(), From: &n.cfg.ID.Member, To: &to, Term: new(n.term)}})
-		}
-	})
+	if n.raw.Status().Progress[to].Match == n.last { // otherwise Raft sends it when the target has caught up
+		n.deps.Sender.Send([]*raftpb.Message{{Type: raftpb.MsgTimeoutNow.Enum(), From: &n.cfg.ID.Member, To: &to, Term: new(n.term)}})
+	}
 }
 
 // done tells that the member may stop: it does not lead, and knows who does

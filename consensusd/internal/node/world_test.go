@@ -74,6 +74,7 @@ type machine struct {
 	self    *consensuspb.Member
 	refused []uint64 // members that are told to go
 	store   worldStore
+	trouble string // why the peers have no stream to this member
 }
 
 type packet struct {
@@ -186,7 +187,7 @@ func (m *machine) SetMembers(s membership.State, self *consensuspb.Member) {
 func (m *machine) SetReport(r *peerpb.Report) { m.report = r }
 
 // Trouble implements node.Sender.
-func (m *machine) Trouble(uint64) string { return "" }
+func (m *machine) Trouble(peer uint64) string { return cmp.Or(m.world.find(peer), &machine{}).trouble }
 
 func (w *world) send(p packet) {
 	if w.forge == nil {

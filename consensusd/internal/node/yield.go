@@ -33,6 +33,7 @@ type fitness struct {
 	reportedWrite           atomic.Int64 // slowWrite, for readers without the lock
 	room                    uint64       // see SetSpace
 	short                   bool         // the log's disk is nearly full
+	roomWanted              uint64       // the priority waits for this much room, so that the leadership does not bounce
 }
 
 // SlowestWrite returns the longest recent write to the log that a tick has observed.
@@ -48,23 +49,19 @@ func (n *Node) tickFitness() {
 	if n.storeless++; n.deps.Hub.Progress().Attached {
 		n.storeless = 0
 	}
-	voters, connected := n.conf.GetVoters(), 0
-	for _, id := range voters {
-		if n.deps.Sender.Trouble(id) == "" {
-			connected++
-		}
-	}
+	connected := n.countVoters(func(id uint64) bool { return n.deps.Sender.Trouble(id) == "" })
 	switch {
 	case n.role == raft.StateLeader:
 		f.priorityFrom = now + priorityPause
-	case f.priorityFrom == 0 || !n.heardWithin(n.lead, handoverFresh) || n.storeless > 0 || f.slowWrite >= n.cfg.DiskStallMax || connected < quorum(len(voters)):
+	case f.priorityFrom == 0 || !n.heardWithin(n.lead, handoverFresh) || n.storeless > 0 || f.slowWrite >= n.cfg.DiskStallMax || connected < quorum(len(n.conf.GetVoters())):
 		f.priorityFrom = max(f.priorityFrom, now+priorityDelay)
 	}
 }
 
 // priority returns the leader priority that this member reports.
 func (n *Node) priority() uint32 {
-	if from := n.fitness.priorityFrom; from == 0 || n.deps.Clock.Now() < from {
+	f := &n.fitness
+	if f.priorityFrom == 0 || n.deps.Clock.Now() < f.priorityFrom || f.short || f.room < f.roomWanted {
 		return 0
 	}
 	return n.cfg.LeaderPriority
@@ -91,6 +88,15 @@ func (n *Node) maybeYield() {
 		})
 	case time.Duration(n.storeless)*n.cfg.Tick >= storeLossMax:
 		why, to = "the local store is unavailable", n.successor(func(id uint64, _ tracker.Progress) bool { return n.cluster.reports[id].GetStoreAttached() })
+	case n.fitness.short || (n.fitness.room < ampleRoom && n.logBytes() >= n.logLimits().full):
+		why = "the disk of the Raft log has too little room"
+		to = n.successor(func(id uint64, pr tracker.Progress) bool {
+			r := n.cluster.reports[id]
+			return r.GetLogRoom() > 2*n.fitness.room && r.GetStoreAttached() && time.Duration(r.GetSlowestWrite()) < n.cfg.DiskStallMax && pr.Match >= n.commit
+		})
+		if to != 0 {
+			n.fitness.roomWanted = min(2*n.fitness.room, ampleRoom)
+		}
 	default:
 		unhealthy, to = false, n.successor(func(id uint64, pr tracker.Progress) bool { return n.priorityOf(id, pr) > n.cfg.LeaderPriority })
 	}

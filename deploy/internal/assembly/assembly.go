@@ -189,13 +189,13 @@ func AwaitFounders(ctx context.Context, gateway grpc.ClientConnInterface) error 
 	for ; limited.Err() == nil; time.Sleep(20 * time.Millisecond) {
 		cluster, err := gatewaypb.NewOverviewClient(gateway).Get(limited, &gatewaypb.GetRequest{})
 		late := func(m *gatewaypb.Member) bool {
-			return m.Name != "" && (m.Role == "joining" || m.Role == "follower" && !m.RaftRunning)
+			return m.Name != "" && (m.Role == "joining" || (m.Role == "follower" && !m.RaftRunning))
 		}
 		if len(cluster.GetMembers()) > 0 && promoted == 0 && !slices.ContainsFunc(cluster.Members, late) {
 			promoted = slices.MaxFunc(cluster.Members, func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Commit, b.Commit) }).Commit
 		}
 		behind := func(m *gatewaypb.Member) bool { return m.RaftRunning && m.Commit < promoted }
-		if errors.Is(err, rpctypes.ErrGRPCUserEmpty) || err == nil && promoted > 0 && !slices.ContainsFunc(cluster.Members, behind) {
+		if errors.Is(err, rpctypes.ErrGRPCUserEmpty) || (err == nil && promoted > 0 && !slices.ContainsFunc(cluster.Members, behind)) {
 			break
 		}
 	}

@@ -33,7 +33,7 @@ func (n *nemesis) run(ctx context.Context) {
 		faults = append(faults, n.pause, n.pause, n.killMember)
 	}
 	if n.settings.Extended {
-		faults = append(faults, n.hangCalls, n.failWriteBack)
+		faults = append(faults, n.hangCalls, n.failWriteBack, n.nearlyFillDisk)
 	}
 	if n.settings.QuotaBytes > 0 {
 		faults = append(faults, n.lowerQuota)
@@ -233,6 +233,11 @@ func (n *nemesis) fillDisk(m *machine) func() {
 		}
 		return nil
 	}}))
+}
+
+// nearlyFillDisk makes a disk report no free space, although writes still succeed. A leader then hands over.
+func (n *nemesis) nearlyFillDisk(m *machine) func() {
+	return n.announce("nearly full disk", m, m.inject(diskFault{full: true, strike: func(*process, access, string) error { return nil }}))
 }
 
 // lowerQuota restarts the store with a quota that the data may exceed. Another restart ends the fault.
