@@ -115,7 +115,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 
 	metrics.Sources{
 		Directory: directory, Edge: edge, Proposals: b.proposals, Indexer: b.indexer, Codec: front.codec, Feed: changes, Cache: s.cache,
-		Renewer: b.renewer, ReachesQuorum: s.health.ReachesQuorum, AuthRevision: s.auth.Revision, Outages: s.overview.Outages,
+		Renewer: b.renewer, ReachesQuorum: s.health.ReachesQuorum, AuthRevision: s.auth.Revision, Overview: s.overview.Recent,
 		Gateways: s.fleet.Registered, StalenessMax: c.StalenessMax, Version: Version, StorageVersion: StorageVersion,
 	}.Register(d.Metrics)
 	exchange := wireExchange(c, d, s, edge, binding, changes)

@@ -115,7 +115,7 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 	c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(keepConnectionError))
 	client, err := clientv3.New(c)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), withRemedy(err))
+		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), explainLogin(c, err))
 	}
 	return client, nil
 }

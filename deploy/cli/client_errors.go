@@ -2,8 +2,10 @@ package cli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"regexp"
 	"strings"
 
@@ -12,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 )
@@ -67,6 +70,34 @@ func withRemedy(err error) error {
 		text += "; check the address, with TLS also --cacert, --cert and --key, and that a quorum of the members runs; run quartet doctor for details"
 	}
 	return explainedError{text, err}
+}
+
+// explainLogin is withRemedy for a login. No login succeeds in an outage, so the cause comes from /health, which needs none.
+func explainLogin(c clientv3.Config, err error) error {
+	if c.Username == "" || !migrate.IsUnavailable(err) {
+		return withRemedy(err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), askMax)
+	defer cancel()
+	reasons := make(chan string, len(c.Endpoints))
+	for _, endpoint := range c.Endpoints {
+		go func() {
+			var health struct{ Reason string }
+			resp, err := getFromEndpoint(ctx, endpoint, "/health", c.TLS)
+			if err == nil {
+				defer resp.Body.Close()
+				_ = json.NewDecoder(io.LimitReader(resp.Body, waitingBytesMax)).Decode(&health) // another body has no reason
+			}
+			reasons <- health.Reason
+		}()
+	}
+	for range c.Endpoints {
+		reason := <-reasons
+		if reason != "" {
+			return explainedError{fmt.Sprintf("no login is possible, because the cluster is unhealthy: %q", reason), err}
+		}
+	}
+	return withRemedy(err)
 }
 
 // keepConnectionError keeps the cause of a call that has timed out without a connection. etcd's client would replace

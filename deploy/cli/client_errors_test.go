@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/ports"
 )
@@ -93,6 +94,23 @@ func TestUsageHintsAtEndpoints(t *testing.T) {
 		_, out := execute(t.Context(), strings.Fields("quartet usage "+args)...)
 		if strings.Contains(out, "did you mean --endpoints=") != want {
 			t.Errorf("%s: %s", args, out)
+		}
+	}
+}
+
+func TestLoginInAnOutageReportsTheReasonOfHealth(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"health":"false","reason":"RAFT NO LEADER\u001b"}`, http.StatusServiceUnavailable)
+	}))
+	defer server.Close()
+	config := clientv3.Config{Username: "root", Endpoints: []string{closedAddress(t), server.URL}}
+	for cause, want := range map[error]string{
+		context.DeadlineExceeded:   `unhealthy: "RAFT NO LEADER\x1b"`,
+		rpctypes.ErrGRPCAuthFailed: "check the name and the password",
+	} {
+		err := explainLogin(config, cause)
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("got %q, want %q", err, want)
 		}
 	}
 }

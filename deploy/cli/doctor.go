@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -87,7 +86,7 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 	}
 	client, err := flags.connect()
 	if err != nil {
-		return []finding{{Check: "cluster", Wrong: true, Result: err.Error(), Remedy: "check --endpoints and --user"}}
+		return []finding{{Check: "cluster", Wrong: true, Result: err.Error(), Remedy: "check --endpoints and --user, and start the daemons that are down"}}
 	}
 	defer client.Close()
 	all, answers := endpoints{client, config.TLS}.check(ctx)
@@ -103,11 +102,6 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 		end := time.Unix(now.CertificatesExpire, 0).UTC()
 		all = append(all, finding{Check: "certificates", Result: "valid until " + end.Format(time.RFC3339)}.
 			or(time.Now().After(end), "replace the expired certificates that the warnings name, or remove an unused CA from its file"))
-	}
-	for _, m := range now.Members {
-		if m.Warning != "" {
-			all = append(all, finding{Check: "configuration of " + cmp.Or(m.Name, m.Id), Warning: true, Result: m.Warning})
-		}
 	}
 	return all
 }

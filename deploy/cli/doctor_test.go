@@ -91,7 +91,7 @@ func TestJudgements(t *testing.T) {
 		"upgrading":  {[]finding{judgeReleases([]*gatewaypb.Member{{Release: "0.1.0"}, {Release: "0.2.0"}})}, []string{"releases"}},
 		"outage":     {judgeCluster(&gatewaypb.Cluster{Outages: []*gatewaypb.Outage{{Process: "nats", Name: "bus:4222"}}}), []string{"nats bus:4222"}},
 		"settings":   {judgeCluster(&gatewaypb.Cluster{Gateways: []*gatewaypb.Gateway{{Name: "f"}, {Name: "g", Differences: []string{"x"}}}}), []string{"settings of g"}},
-		"in trouble": {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", "lost")}, Alarms: []string{"NOSPACE"}}), []string{"member a", "alarm"}},
+		"in trouble": {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", "lost")}, Alarms: []string{"NOSPACE"}}), []string{"alarm", "member a"}},
 	} {
 		var wrong []string
 		for _, f := range c.found {
@@ -107,11 +107,11 @@ func TestJudgements(t *testing.T) {
 
 func TestWeakerGuardIsAWarningInDoctorAndStatus(t *testing.T) {
 	c := &gatewaypb.Cluster{Gateways: []*gatewaypb.Gateway{{Name: "g", Weaknesses: []string{"--cors"}}}}
-	found := judgeGateways(c)
-	if len(found) != 1 || found[0].Wrong || !found[0].Warning || found[0].Check != "guards of g" || found[0].Result != "--cors" {
+	found := judgeCluster(c)
+	if found[0].Wrong || !found[0].Warning || found[0].Check != "guards of g" || found[0].Result != "--cors" {
 		t.Errorf("the findings are %+v", found)
 	}
-	if !slices.Equal(notices(c), []string{"WARNING gateway g: --cors"}) {
+	if !slices.Equal(notices(c), []string{"WARNING guards of g: --cors\n  Remedy: " + found[0].Remedy}) {
 		t.Errorf("the notices are %q", notices(c))
 	}
 }

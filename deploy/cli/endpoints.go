@@ -15,6 +15,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
@@ -55,6 +56,7 @@ func (e endpoints) check(ctx context.Context) (all []finding, answers bool) {
 	return all, answers
 }
 
+// checkOne also reports whether the endpoint responds at all. Its overview may then explain a failed check.
 func (e endpoints) checkOne(ctx context.Context, endpoint string) ([]finding, bool) {
 	ctx, cancel := context.WithTimeout(ctx, endpointWithin)
 	defer cancel()
@@ -67,7 +69,7 @@ func (e endpoints) checkOne(ctx context.Context, endpoint string) ([]finding, bo
 	status, err := e.Status(ctx, endpoint)
 	if err != nil {
 		answer.Result = cmp.Or(unreached, err).Error()
-		return []finding{answer.or(true, "check that the gateway is running and reachable, and check --endpoints, --cacert, --cert and --key")}, false
+		return []finding{answer.or(true, "check that the gateway is running and reachable, and check --endpoints, --cacert, --cert and --key")}, unreached == nil
 	}
 	answer.Result = fmt.Sprintf("responds in %v", time.Since(begin).Round(10*time.Microsecond))
 	all := []finding{
@@ -113,36 +115,29 @@ func (e endpoints) clockDifference(ctx context.Context, endpoint string) (time.D
 	return there.Add(time.Second / 2).Sub(here), err
 }
 
-// judgeCluster looks at how members are, and at how they are placed.
+// judgeCluster returns the findings of the cluster, and then checks its size, releases and placement.
 func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
+	for _, f := range gatewayd.Findings(c) {
+		wrong := f.Severity == "page" || f.Severity == "ticket"
+		all = append(all, finding{Check: f.Subject, Wrong: wrong, Warning: f.Severity == "warning", Result: f.Detail, Remedy: f.Remedy})
+	}
 	voters, hosts := 0, map[string][]string{}
 	for _, m := range c.Members {
 		name := cmp.Or(m.Name, m.Id)
-		f := finding{Check: "member " + name, Result: fmt.Sprintf("%s, %d entries behind", m.Role, m.Behind)}
-		if m.Trouble != "" {
-			f.Result = m.Trouble
+		if m.Trouble == "" && m.Role != "joining" {
+			all = append(all, finding{Check: "member " + name, Result: fmt.Sprintf("%s, %d entries behind", m.Role, m.Behind)})
 		}
-		all = append(all, f.or(m.Trouble != "", "check the member's log output and restart any stopped daemon; if its Raft log is lost, run `quartet member replace`"))
 		if m.Role != "learner" && m.Role != "joining" {
 			voters++
 			if m.Trouble == "" && !slices.ContainsFunc(c.Gateways, func(g *gatewaypb.Gateway) bool { return g.Member == name }) {
 				all = append(all, finding{Check: "gateway of " + name, Result: "no gateway is bound to this member", Remedy: "start another gateway; until then, `etcdctl endpoint --cluster` omits this member"})
-			}
-			if m.Trouble == "" && m.Waits != "" {
-				all = append(all, finding{Check: "network to " + name, Wrong: true, Result: m.Waits, Remedy: "allow connections between the members' peer URLs in both directions; " +
-					"if the member has a different history, keep its directory, and restore it like the others or replace it"})
 			}
 		}
 		if u, err := url.Parse(strings.Join(m.PeerUrls[:min(1, len(m.PeerUrls))], "")); err == nil {
 			hosts[u.Hostname()] = append(hosts[u.Hostname()], name)
 		}
 	}
-	all = append(all, judgeGateways(c)...)
 	all = append(all, judgeReleases(c.Members))
-	for _, alarm := range c.Alarms {
-		all = append(all, finding{Check: "alarm", Wrong: true, Result: alarm, Remedy: "NOSPACE: compact the history, raise the quota or free disk space, and the alarm clears automatically. " +
-			"CORRUPT: keep the member's data directory; `quartet status` shows the repair, or what it waits for"})
-	}
 	size := finding{Check: "size", Result: fmt.Sprintf("%d voters, of which %d may fail", voters, (voters-1)/2)}
 	if voters%2 == 0 {
 		size.Remedy = "use an odd number of voters; an even number tolerates no more failures than the next smaller one"
@@ -151,27 +146,6 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	for host, names := range hosts {
 		if ip := net.ParseIP(host); len(names) > 1 && host != "localhost" && (ip == nil || !ip.IsLoopback()) {
 			all = append(all, finding{Check: "placement", Wrong: true, Result: strings.Join(names, " and ") + " are on " + host, Remedy: "run each member on a separate machine; members on one machine fail together"})
-		}
-	}
-	return all
-}
-
-// judgeGateways reports the outages of gateways, NATS and the lessors, and each gateway's differing settings and weaker guards.
-func judgeGateways(c *gatewaypb.Cluster) (all []finding) {
-	remedies := map[string]string{
-		"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
-		"leased":   "start a leased process; if it exits, its log names the cause",
-		"nats":     "restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores",
-	}
-	for _, o := range c.Outages {
-		all = append(all, finding{Check: o.Process + " " + o.Name, Wrong: true, Result: o.Detail, Remedy: remedies[o.Process]})
-	}
-	for _, g := range c.Gateways {
-		for _, d := range g.Differences {
-			all = append(all, finding{Check: "settings of " + g.Name, Wrong: true, Result: d, Remedy: "give the gateway and all members the same setting"})
-		}
-		for _, w := range g.Weaknesses {
-			all = append(all, finding{Check: "guards of " + g.Name, Warning: true, Result: w, Remedy: "use the stricter setting, unless the difference is intended"})
 		}
 	}
 	return all

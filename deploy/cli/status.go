@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
@@ -127,23 +128,23 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	return err
 }
 
-// notices returns the alarms, outages, warnings, repairs and advice that follow the tables.
+// notices returns the findings and the repairs, which follow the tables.
 func notices(c *gatewaypb.Cluster) (all []string) {
-	for _, a := range c.Alarms {
-		all = append(all, "ALARM "+a)
-	}
-	for _, o := range c.Outages {
-		all = append(all, "DOWN "+o.Process+" "+o.Name+" "+o.Detail)
-	}
-	for _, g := range c.Gateways {
-		for _, d := range slices.Concat(g.Differences, g.Weaknesses) {
-			all = append(all, "WARNING gateway "+g.Name+": "+d)
+	marks := map[string]string{"page": "FAILING", "ticket": "DEGRADED", "warning": "WARNING", "info": "OK"}
+	for _, f := range gatewayd.Findings(c) {
+		text := marks[f.Severity] + " " + f.Subject + ": " + f.Detail
+		switch f.Kind {
+		case "alarm":
+			text = "ALARM " + f.Detail
+		case "outage":
+			text = "DOWN " + f.Subject + " " + f.Detail
 		}
+		if f.Remedy != "" && f.Remedy != c.Advice {
+			text += "\n" + cellGap + "Remedy: " + f.Remedy
+		}
+		all = append(all, text)
 	}
 	for _, m := range c.Members {
-		if m.Warning != "" {
-			all = append(all, "WARNING "+cmp.Or(m.Name, m.Id)+" "+m.Warning)
-		}
 		for _, r := range m.Repairs {
 			all = append(all, "REPAIR "+cmp.Or(m.Name, m.Id)+" "+r)
 		}

@@ -86,7 +86,7 @@ func judgeStores(p *page) {
 	} {
 		run(p, chromedp.Evaluate[bool](`import('./health.js').then(({ health }) => {
 			const members = [`+stores+`].map((m, i) => ({ role: i ? 'follower' : 'leader', raft_running: true, engine: 'badger', trouble: '', ...m }))
-			const { title, meaning } = health({ members, alarms: [] })
+			const { title, meaning } = health({ members, findings: [{ severity: 'ticket' }] })
 			main.textContent = title + ' ' + meaning
 		}), true`))
 		p.sees("#main", want)
@@ -137,7 +137,7 @@ func loseMembers(p *page, cluster *harness.Cluster) {
 
 	p.must(nil, cluster.Pause("m2"))
 	p.do(chromedp.Reload())
-	p.sees("#health", "^No quorum: 1 of 3 members.*until 2 members respond")
+	p.sees("#health", "^No quorum: 1 of 3 members.*linearizable reads fail Remedy: Only 1 of 3 voters")
 	p.look("no-quorum")
 	p.open("#/keys?prefix=/shop/&key=/shop/banner")
 	p.sees("#browser", "config.json.*Open until six")

@@ -46,7 +46,7 @@ func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 		name = regexp.QuoteMeta(name)
 		return failure{
 			process: process, status: "DOWN " + name + " " + detail, doctor: "^" + name + ": " + detail + "$",
-			console: "^Degraded.* Down: " + name + " " + detail, alert: "^" + name + " is down or cut off$",
+			console: "^Degraded.* " + name + ": " + detail + " Remedy: restart", alert: "^" + name + " is down or cut off$",
 		}
 	}
 	processes := o.cluster.Processes()
@@ -77,7 +77,7 @@ func (o *observed) loseLessors() {
 	for _, process := range []string{"leased-1", "leased-2", "leased-3"} {
 		o.must(nil, o.cluster.Kill(o.ctx, process))
 	}
-	o.sees("#health .bad", "^Locks no longer expire: 3 of 3 members.* Down: leased")
+	o.sees("#health .bad", "^Locks no longer expire: 3 of 3 members.* leased .* Remedy: start")
 	o.look("no-lessor")
 	o.follow("#views", "Leases")
 	o.sees("#state", "^Locks no longer expire$")

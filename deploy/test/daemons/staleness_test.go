@@ -171,8 +171,12 @@ func TestDetachedGatewayFailsBeyondItsLimit(t *testing.T) {
 			g.cutLink()
 			time.Sleep(limit)
 			_, read := staleGet(ctx, etcdserverpb.NewKVClient(g.conn(t)), "k")
-			if _, err := watch.Recv(); read == nil || !errors.Is(err, rpctypes.ErrGRPCNoLeader) || g.passes(t, "/livez") {
+			_, err := watch.Recv()
+			if read == nil || !errors.Is(err, rpctypes.ErrGRPCNoLeader) || g.passes(t, "/health?serializable=true") {
 				t.Errorf("with a limit of %v, the read returned %v and the watch %v", limit, read, err)
+			}
+			if !g.passes(t, "/livez") {
+				t.Error("/livez fails, although a restart would not restore the link")
 			}
 		})
 	}

@@ -150,7 +150,7 @@ func refuse(w http.ResponseWriter, err error) {
 		err = errors.New("the gateway cannot reach a quorum of the members")
 	}
 	if status.Code(err) == codes.DeadlineExceeded || errors.Is(err, rpctypes.ErrGRPCTimeout) {
-		err = errors.New("the cluster has not responded in time; it may be overloaded")
+		err = errors.New("the cluster has not responded in time; it may be overloaded or down, and /health names the cause")
 	}
 	code := http.StatusBadGateway
 	switch status.Code(err) {

@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -28,6 +29,9 @@ type Checks struct {
 	AwaitLessor func(context.Context) error
 	// Configured is the value of --member.
 	Configured string
+	InMember   bool
+	// Overview is the Recent method of overview.Server.
+	Overview func(context.Context) *gatewaypb.Cluster
 }
 
 // Read implements httpapi.Checker.
@@ -85,6 +89,33 @@ func (h *Checks) MustKeepRunning(ctx context.Context) bool {
 	defer cancel()
 	status, err := members.StoreStatus(ctx, h.Directory, h.Edge.Identity().MemberID)
 	return err == nil && (status.Fenced != "" || status.Filling)
+}
+
+// LacksStores implements httpapi.Checker.
+func (h *Checks) LacksStores() bool { return !h.InMember && h.Directory.Applied().IsZero() }
+
+// Cause implements httpapi.Checker.
+func (h *Checks) Cause(ctx context.Context) string {
+	all := h.Overview(ctx).GetFindings()
+	if len(all) == 0 || all[0].Severity != "page" {
+		return ""
+	}
+	return "; " + all[0].Subject + ": " + all[0].Detail
+}
+
+// stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
+const stallCheckMax = time.Second
+
+// WriteStall implements httpapi.Checker.
+func (h *Checks) WriteStall(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(ctx, stallCheckMax)
+	defer cancel()
+	leader, err := h.Directory.Consensus(h.Directory.View().Leader)
+	if err != nil {
+		return ""
+	}
+	status, _ := leader.GetStatus(ctx, &consensuspb.GetStatusRequest{}) // a read reveals a failed leader
+	return status.GetWriteStall()
 }
 
 // CaughtUp implements httpapi.Checker. A gateway that has chosen its member does not depend on that member.

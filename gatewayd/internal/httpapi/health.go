@@ -22,6 +22,12 @@ type Checker interface {
 	// MustKeepRunning reports whether a restart would interrupt the repair of the nearest store, or lose the cache of a
 	// gateway that can serve without the cluster.
 	MustKeepRunning(context.Context) bool
+	// LacksStores reports whether the gateway runs in its own process, and no store serves it.
+	LacksStores() bool
+	// Cause returns a suffix for an error that says why requests fail, or "".
+	Cause(context.Context) string
+	// WriteStall returns why the leader commits no writes, or "".
+	WriteStall(context.Context) string
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
 	// not be a pending voter, and its store must have all acknowledged writes.
 	CaughtUp(context.Context) error
@@ -61,9 +67,9 @@ func (c *checks) handle(mux *http.ServeMux) {
 	)
 }
 
-// alive passes if a store serves a read, or if a restart would do harm.
+// alive passes if a store serves a read, or if a restart would not help.
 func (c *checks) alive(ctx context.Context) error {
-	if c.MustKeepRunning(ctx) {
+	if c.LacksStores() || c.MustKeepRunning(ctx) {
 		return nil
 	}
 	return c.Read(ctx, true)
@@ -152,15 +158,15 @@ func writeHealth(w http.ResponseWriter, reason string) {
 }
 
 // unhealthy returns the first reason why /health fails, or "". The serializable form is a liveness probe, so it
-// passes if a restart would do harm. Only the other form needs a lessor. /readyz needs none, because a gateway
-// without a lessor still serves keys.
+// passes if a restart would do harm. Only the other form needs writes and a lessor. /readyz needs neither, because
+// the gateway still serves reads.
 func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable bool) string {
 	if serializable && c.MustKeepRunning(ctx) {
 		return ""
 	}
 	alarms, err := c.Alarms(ctx)
 	if err != nil {
-		return fmt.Sprintf("RANGE ERROR:%s", err)
+		return "RANGE ERROR:" + err.Error() + c.Cause(ctx)
 	}
 	for _, a := range alarms {
 		if !slices.Contains(excluded, a.Alarm.String()) {
@@ -171,10 +177,14 @@ func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable 
 		return "RAFT NO LEADER"
 	}
 	if err := c.Read(ctx, serializable); err != nil {
-		return fmt.Sprintf("RANGE ERROR:%s", err)
+		return "RANGE ERROR:" + err.Error() + c.Cause(ctx)
 	}
 	if serializable {
 		return ""
+	}
+	stall := c.WriteStall(ctx)
+	if stall != "" && !slices.Contains(excluded, "NOWRITES") {
+		return "NOWRITES:" + stall
 	}
 	if err := c.CaughtUp(ctx); err != nil {
 		return "NOT CAUGHT UP:" + err.Error()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -14,12 +15,16 @@ import (
 type memberState struct {
 	repairing    bool
 	read, behind error
+	stall        string
 }
 
 func (s memberState) MustKeepRunning(context.Context) bool                      { return s.repairing }
 func (s memberState) CaughtUp(context.Context) error                            { return s.behind }
 func (s memberState) Read(context.Context, bool) error                          { return s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
+func (memberState) LacksStores() bool                                           { return false }
+func (memberState) Cause(context.Context) string                                { return "" }
+func (s memberState) WriteStall(context.Context) string                         { return s.stall }
 func (memberState) HasLeader() bool                                             { return true }
 func (memberState) HasLessor(context.Context) bool                              { return true }
 func (memberState) IsLearner() bool                                             { return false }
@@ -50,6 +55,19 @@ func TestMemberUnderRepairIsAliveButNotReady(t *testing.T) {
 			if w.Code != want {
 				t.Errorf("%s: %s returns %d, want %d", name, path, w.Code, want)
 			}
+		}
+	}
+}
+
+func TestStalledWritesFailOnlyHealth(t *testing.T) {
+	routes := NewMetrics(Deps{Health: memberState{stall: "a log is full"}, Metrics: http.NotFoundHandler()})
+	for path, want := range map[string]string{
+		"/health": `"NOWRITES:a log is full"`, "/health?exclude=NOWRITES": `"true"`, "/health?serializable=true": `"true"`, "/readyz": "ok", "/livez": "ok",
+	} {
+		w := httptest.NewRecorder()
+		routes.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s returns %s, want %s", path, w.Body, want)
 		}
 	}
 }

@@ -31,7 +31,7 @@ type Sources struct {
 	Renewer       *lease.Renewer
 	ReachesQuorum func() bool
 	AuthRevision  func() uint64
-	Outages       func(context.Context) []*gatewaypb.Outage
+	Overview      func(context.Context) *gatewaypb.Cluster
 	Gateways      func() []*logpb.Gateway
 	StalenessMax  time.Duration
 	// Version and StorageVersion are the etcd versions that clients see.

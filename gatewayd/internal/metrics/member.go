@@ -14,6 +14,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
@@ -23,6 +24,9 @@ const MemberInfo = "quartet_gatewayd_member_info"
 // outage reports the processes whose failure Prometheus cannot see. NATS is no target, and a dead gateway drops
 // out of service discovery.
 const outage = "quartet_gatewayd_outage"
+
+// finding counts the findings of the overview.
+const finding = "quartet_gatewayd_findings"
 
 // weakerGuard covers all gateways, because an added gateway may not be scraped.
 const weakerGuard = "quartet_gatewayd_weaker_guard"
@@ -49,7 +53,8 @@ var memberFamilies = func() map[string]memberFamily {
 		all[name] = memberFamily{prometheus.NewDesc(name, help, labels, nil), prometheus.GaugeValue}
 	}
 	info(MemberInfo, "1 for each member of the cluster that the gateway knows.", "member_id", "member_name")
-	info(outage, "1 for each separate gateway that has stopped reporting within the last 10 minutes, and for NATS while it delivers no changes to a gateway.", "process", "name")
+	info(outage, "1 for each separate gateway that reaches no quorum or has stopped reporting within the last 10 minutes, for NATS while it delivers no changes to a gateway, and for a missing primary lessor.", "process", "name")
+	info(finding, "Current findings of quartet status at this gateway.", "severity", "kind", "subject")
 	info(weakerGuard, "1 for each gateway and flag that protects its client port less than at another gateway.", "name", "flag")
 
 	gauge("server_is_leader", "1 if this member is the leader, otherwise 0.")
@@ -98,18 +103,14 @@ func (m Sources) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector. It requests the status of the member's consensusd and store.
+// Collect implements prometheus.Collector. It requests the overview, and the status of the member's consensusd and store.
 func (m Sources) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeMax)
 	defer cancel()
 	out := memberSamples(ch)
-	var outages sync.WaitGroup
-	defer outages.Wait()
-	outages.Go(func() { // a frozen member must not use up the time
-		for _, o := range m.Outages(ctx) {
-			out.send(outage, 1, o.Process, o.Name)
-		}
-	})
+	var judging sync.WaitGroup
+	defer judging.Wait()
+	judging.Go(func() { out.sendFindings(m.Overview(ctx)) }) // a frozen daemon must not use up the time of the other requests
 	member := m.Edge.Identity().MemberID
 	m.process(out, member)
 	consensus, err := m.Directory.Consensus(member)
@@ -127,6 +128,19 @@ func (m Sources) Collect(ch chan<- prometheus.Metric) {
 		if err == nil {
 			m.store(out, s)
 		}
+	}
+}
+
+func (out memberSamples) sendFindings(c *gatewaypb.Cluster) {
+	for _, o := range c.GetOutages() {
+		out.send(outage, 1, o.Process, o.Name)
+	}
+	counts := map[[3]string]float64{}
+	for _, f := range c.GetFindings() {
+		counts[[3]string{f.Severity, f.Kind, f.Subject}]++
+	}
+	for labels, count := range counts {
+		out.send(finding, count, labels[:]...)
 	}
 }
 

@@ -31,14 +31,25 @@ func (s *Server) previous() *gatewaypb.Cluster {
 	return s.latest
 }
 
-// refresh collects a summary, adds the outage of the lessors, and stores the result.
-// Members that do not respond keep their previous LastSeen.
-func (s *Server) refresh(ctx context.Context) *gatewaypb.Cluster {
-	summary := s.collect(ctx)
-	if s.lacksLessor(ctx, summary.Members) {
-		detail := "is missing, so keep-alives fail, and leases and locks no longer expire"
-		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
+// Recent returns a summary without loads, for scrapes and probes. All calls within one second share a summary, because
+// anybody can make them. If ctx ends first, Recent returns the previous summary, or nil.
+func (s *Server) Recent(ctx context.Context) *gatewaypb.Cluster {
+	done := s.refreshes.DoChan("recent", func() (any, error) {
+		if s.recent.Load().GetCollected() != time.Now().Unix() {
+			s.recent.Store(s.collect(context.Background(), false))
+		}
+		return nil, nil
+	})
+	select {
+	case <-done:
+	case <-ctx.Done():
 	}
+	return s.recent.Load()
+}
+
+// refresh collects a summary and stores it. Members that do not respond keep their previous LastSeen.
+func (s *Server) refresh(ctx context.Context) *gatewaypb.Cluster {
+	summary := s.collect(ctx, true)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lastSeen := make(map[string]int64)

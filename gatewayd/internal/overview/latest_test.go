@@ -46,6 +46,8 @@ func TestFrozenMemberDoesNotDelayStaleSummary(t *testing.T) {
 		store := &loneStore{}
 		s, request := &Server{Directory: store}, &gatewaypb.GetRequest{AllowStale: true}
 		s.Reports = func(context.Context, bool) (fleet.Reports, error) { return fleet.Reports{}, errDown }
+		s.Read = func(context.Context, bool) error { return errDown }
+		s.AwaitLessor = func(context.Context) error { return errDown }
 		first, _ := s.Get(t.Context(), request)
 		store.frozen = true
 		if got, _ := s.Get(t.Context(), request); got != first {

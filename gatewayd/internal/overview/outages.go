@@ -1,7 +1,6 @@
 package overview
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,29 +14,12 @@ import (
 // silenceMax is how long a separate gateway may send no state. It sends one to every store every 2 seconds.
 const silenceMax = 10 * time.Second
 
-// Outages returns the failed processes that belong to no member: separate gateways and NATS.
+// outagesOf returns the failed processes that belong to no member: separate gateways and NATS.
 //
 // The source is the state that each gateway reports to the stores (package fleet). The registrations would not do, because
 // that of a killed gateway expires and leaves no trace. A store keeps a state for 10 minutes, and a gateway that stops
-// says so in its last state.
-func (s *Server) Outages(ctx context.Context) []*gatewaypb.Outage {
-	reports, _ := s.Reports(ctx, false) // one store is enough
-	return outagesOf(reports.States)
-}
-
-// lacksLessor reports whether the cluster has a leader but no primary lessor. It waits for askMax, so that a failover
-// is not reported as an outage.
-func (s *Server) lacksLessor(ctx context.Context, members []*gatewaypb.Member) bool {
-	leads := func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.RaftRunning }
-	if !slices.ContainsFunc(members, leads) || slices.ContainsFunc(members, (*gatewaypb.Member).GetLessor) {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, askMax)
-	defer cancel()
-	return s.AwaitLessor(ctx) != nil
-}
-
-func outagesOf(states map[string]*storepb.GatewayState) (outages []*gatewaypb.Outage) {
+// says so in its last state. A gateway without a quorum counts only if the cluster has one.
+func outagesOf(states map[string]*storepb.GatewayState, quorum bool) (outages []*gatewaypb.Outage) {
 	cutOff := make(map[string][]string) // gateways, by the NATS servers from which they receive nothing
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		state := states[name]
@@ -47,6 +29,8 @@ func outagesOf(states map[string]*storepb.GatewayState) (outages []*gatewaypb.Ou
 		case age > silenceMax:
 			detail := fmt.Sprintf("has not reported for %v", age.Truncate(time.Second))
 			outages = append(outages, &gatewaypb.Outage{Process: "gatewayd", Name: oneLine(name), Detail: detail})
+		case quorum && state.ServingMs == 0:
+			outages = append(outages, &gatewaypb.Outage{Process: "gatewayd", Name: oneLine(name), Detail: "reaches no quorum"})
 		case state.UnreachableNats != "":
 			cutOff[state.UnreachableNats] = append(cutOff[state.UnreachableNats], oneLine(name))
 		}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/singleflight"
@@ -22,12 +23,17 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/keytext"
 )
 
-// askMax is how long a daemon may take to answer.
-const askMax = 2 * time.Second
+const (
+	// askMax limits the response of a daemon, and each probe.
+	askMax = 2 * time.Second
+	// logWriteMax is the time after which a write to a Raft log counts as stalled.
+	logWriteMax = 5 * time.Second
+)
 
 // Directory says who the members are and reaches their daemons.
 type Directory interface {
@@ -47,6 +53,8 @@ type Server struct {
 	AuthEnabled func() bool
 	// AwaitLessor is the AwaitPrimary method of lease.Renewer.
 	AwaitLessor func(context.Context) error
+	// Read is the Read method of health.Checks.
+	Read func(ctx context.Context, serializable bool) error
 	// RequiresCertificates is true if the local gateway verifies client certificates.
 	RequiresCertificates bool
 	// BackupFile is the file in which a backup records its progress, or "".
@@ -57,6 +65,7 @@ type Server struct {
 	refreshes  singleflight.Group
 	mu         sync.Mutex
 	latest     *gatewaypb.Cluster // immutable; nil before the first summary
+	recent     atomic.Pointer[gatewaypb.Cluster]
 }
 
 // answers are what a member's daemons say; nil for one that does not.
@@ -66,10 +75,13 @@ type answers struct {
 	lent    *leasepb.Status
 	// inquiry is set if the consensusd runs without a usable log.
 	inquiry *consensuspb.InquireResponse
+	// ejected is true if the store responds, but the gateway has avoided it for askMax.
+	ejected bool
 }
 
-// collect queries all daemons concurrently, and summarizes the responses that arrive within askMax.
-func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
+// collect queries all daemons, and meanwhile tries a linearizable read and an empty keep-alive. It judges the results that
+// arrive within askMax. It writes nothing to the cluster.
+func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
 	view := s.Directory.View()
@@ -79,7 +91,7 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 		asked.Go(func() {
 			if c, err := s.Directory.Consensus(m.Id); err == nil {
 				st, _ := c.GetStatus(ctx, &consensuspb.GetStatusRequest{WithCertificates: true})
-				// One that was added with a wrong address may be another cluster's.
+				// A member that was added with a wrong address may belong to another cluster.
 				if st.GetClusterId() == view.ClusterID && st.GetMemberId() == m.Id {
 					all[i].ordered = st
 				} else if st == nil {
@@ -91,6 +103,7 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 			if c, err := s.Directory.Store(m.Id); err == nil {
 				all[i].kept, _ = c.GetStatus(ctx, &storepb.GetStatusRequest{WithCertificates: true})
 			}
+			all[i].ejected = serves(all[i].kept) && s.staysEjected(ctx, m.Id)
 		})
 		asked.Go(func() {
 			if c, err := s.Directory.Lessor(m.Id); err == nil {
@@ -98,15 +111,26 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 			}
 		})
 	}
-	reports, _ := s.Reports(ctx, true) // one store is enough
+	var readErr, lessorErr error
+	asked.Go(func() { readErr = s.Read(ctx, false) })
+	asked.Go(func() { lessorErr = s.AwaitLessor(ctx) })
+	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
 	summary := summarize(view, all)
-	summary.Outages = outagesOf(reports.States)
+	summary.Outages = outagesOf(reports.States, readErr == nil)
+	var found findings
+	if readErr != nil {
+		found.addFailedReads(summary, all)
+	} else if lessorErr != nil {
+		detail := "is missing, so keep-alives fail, and leases and locks no longer expire"
+		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
+	}
 	reportCertificates(summary, all, reports.States)
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)
 	}
 	for i, m := range summary.Members {
+		found.addSpace(m, all[i])
 		risk := s.peerPortRisk(all[i].ordered)
 		if risk != "" {
 			addWarning(m, risk)
@@ -115,8 +139,18 @@ func (s *Server) collect(ctx context.Context) *gatewaypb.Cluster {
 	for _, g := range summary.Gateways {
 		g.Load = load.Totals(g.Name, reports.Loads[g.Name])
 	}
-	summary.Findings = append(wiringFindings(view, all), s.backupFindings()...)
+	summary.Findings = slices.Concat(found, wiringFindings(view, all), Judge(summary), s.backupFindings()).sorted()
 	return summary
+}
+
+func serves(store *storepb.Status) bool { return store != nil && !store.Filling && store.Fenced == "" }
+
+// staysEjected reports whether a store is ejected until ctx ends. A healthy store under load is ejected for moments.
+func (s *Server) staysEjected(ctx context.Context, member uint64) bool {
+	for ctx.Err() == nil && s.Directory.View().StoreEjected(member) {
+		_ = clock.Sleep(ctx, cluster.RetryPause) // the loop checks ctx
+	}
+	return s.Directory.View().StoreEjected(member)
 }
 
 func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
@@ -236,6 +270,14 @@ func trouble(m *consensuspb.Member, a answers) string {
 		return "store is receiving a state transfer"
 	case a.lent == nil:
 		return "leased is not responding"
+	case time.Duration(a.ordered.SlowestWrite) > logWriteMax:
+		return "the disk of the Raft log is stalled"
+	case a.ordered.StoreMissing:
+		return "stored does not follow the member's consensusd"
+	case a.lent.StoreLost:
+		return "leased does not reach the member's store"
+	case a.ejected:
+		return "store is behind the log"
 	default:
 		return ""
 	}

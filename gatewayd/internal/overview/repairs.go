@@ -69,7 +69,7 @@ func advice(view cluster.View, all []answers) string {
 	voters, running := 0, 0
 	var complete []string
 	for i, m := range view.Members {
-		if a := all[i]; consensus.Complete(a.ordered) && a.kept != nil && !a.kept.Filling && a.kept.Fenced == "" {
+		if consensus.Complete(all[i].ordered) && serves(all[i].kept) {
 			complete = append(complete, oneLine(m.Name))
 		}
 		if m.Learner || m.PendingVoter {

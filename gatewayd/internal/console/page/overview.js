@@ -3,7 +3,7 @@
 import { status } from './cluster.js'
 import { el, refill } from './dom.js'
 import { count, duration, number, plural, size, time } from './format.js'
-import { health, isVoter, trouble } from './health.js'
+import { health, isVoter, levels, trouble } from './health.js'
 import { Plot, series } from './plot.js'
 import { visible } from './text.js'
 import { card, figures, rootFailure, table } from './widgets.js'
@@ -24,7 +24,7 @@ export function overviewView(root, _params, signal) {
     refill(summary, banner(cluster))
     refill(totals, clusterFigures(cluster))
     refill(members, cluster.members.toSorted(byName).map(m => memberCard(m, cluster.collected)))
-    refill(gateways, gatewayTable(cluster.gateways), cluster.gateways.map(differences))
+    refill(gateways, gatewayTable(cluster.gateways))
     for (const plot of plots) plot.update(samples)
   }
   status.addEventListener('change', update, { signal })
@@ -39,9 +39,9 @@ function banner(cluster) {
   return el(`section.banner.${level}`,
     el('div.heading', el('h1', `${title}: ${members} available`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
     el('p', meaning),
-    el('p', cluster.advice),
-    cluster.alarms.map(alarm => el('p', el('strong', `Alarm: ${visible(alarm)}`))),
-    cluster.outages.map(o => el('p', el('strong', `Down: ${o.process} ${visible(o.name)} `), visible(o.detail))),
+    cluster.findings.map(f => el(`div.notice.${levels[f.severity]}`,
+      el('p', el('strong', `${visible(f.subject)}: `), visible(f.detail)),
+      el('p.soft', f.remedy && `Remedy: ${visible(f.remedy)}`))),
     cluster.members.filter(m => m.running_repair).map(m => el('p', el('strong', `Repair running on ${visible(m.name)}: `), m.running_repair)))
 }
 
@@ -83,7 +83,7 @@ function memberCard(m, now) {
       down ? el('span.badge.bad', 'down') : el(m.role === 'leader' ? 'span.badge.accent' : 'span.badge', m.role)),
     el('p.trouble.bad', trouble(m)),
     el('dl', facts.map(([name, value]) => [el('dt', name), el('dd', value)])),
-    [m.warning, ...m.repairs].filter(Boolean).map(fact => el('p.soft', `This member ${fact}`)),
+    m.repairs.map(fact => el('p.soft', `This member ${fact}`)),
     !isVoter(m) && el('p.soft', m.waits ? `Not ready for promotion: ${m.waits}` : 'Ready for promotion'))
 }
 
@@ -101,5 +101,3 @@ function cacheCells(cache) {
   if (!cache) return ['–', '–']
   return [percent(cache.hits, cache.hits + cache.misses), `${percent(cache.bytes, cache.capacity_bytes)} of ${size(cache.capacity_bytes)}`]
 }
-
-const differences = g => g.differences.concat(g.weaknesses).map(d => el('p.notice.warn', el('strong', `${visible(g.name)}: `), visible(d)))

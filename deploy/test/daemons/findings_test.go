@@ -1,0 +1,63 @@
+package daemons
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/proto/leasepb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+)
+
+func (g *gateway) findings(t *testing.T) (all []string) {
+	summary, err := gatewaypb.NewOverviewClient(g.conn(t)).Get(testContext(t), &gatewaypb.GetRequest{})
+	check(t, err)
+	for _, f := range summary.Findings {
+		all = append(all, f.Severity+" "+f.Subject)
+	}
+	return all
+}
+
+func TestFailingGatewayNamesTheCause(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, pinnedTo("m0"))
+		other := c.gateway(t, pinnedTo("m1"))
+		for calls, want := range map[string]string{
+			"/quartet.consensus.":                   "page quorum",
+			"/quartet.store.":                       "page stores",
+			storepb.Store_Read_FullMethodName:       "page reads",
+			leasepb.Lessor_KeepAlive_FullMethodName: "page leased (the primary lessor)",
+		} {
+			eventually(t, "all is green", func() bool { return len(g.findings(t)) == 0 && g.passes(t, "/health") })
+			g.calls.block(calls, errBlocked)
+			time.Sleep(5 * time.Second)
+			got := g.findings(t)
+			if slices.Index(got, want) != 0 || g.passes(t, "/health") {
+				t.Errorf("without %s, /health passes or the findings are %q, want %q first", calls, got, want)
+			}
+			if want == "page quorum" && !slices.Equal(other.findings(t), []string{"ticket gatewayd pinned-m0"}) {
+				t.Errorf("another gateway reports %q", other.findings(t))
+			}
+			g.calls.unblock()
+		}
+	})
+}
+
+func TestProbesDoNotWrite(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, nil)
+		commit := func() uint64 {
+			summary, err := gatewaypb.NewOverviewClient(g.conn(t)).Get(testContext(t), &gatewaypb.GetRequest{})
+			check(t, err)
+			return summary.Members[0].Commit
+		}
+		time.Sleep(4321 * time.Millisecond) // the start has ended, and no periodic work is due
+		before := commit()
+		passes := g.passes(t, "/health") && g.passes(t, "/readyz") && g.passes(t, "/livez") && g.passes(t, "/metrics")
+		after := commit()
+		if !passes || after != before {
+			t.Errorf("the probes pass: %t; the commit index went from %d to %d", passes, before, after)
+		}
+	})
+}

@@ -1,0 +1,109 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+// severities has the values of Finding.Severity, the worst first.
+var severities = []string{"page", "ticket", "warning", "info"}
+
+// findings is the list from which the status, the doctor, the console and the alerts derive.
+type findings []*gatewaypb.Finding
+
+// add appends a finding, unless its detail is empty.
+func (all *findings) add(severity, kind, subject, detail, remedy string) {
+	if detail != "" {
+		*all = append(*all, &gatewaypb.Finding{Severity: severity, Kind: kind, Subject: oneLine(subject), Detail: oneLine(detail), Remedy: remedy})
+	}
+}
+
+// sorted puts the worst findings first.
+func (all findings) sorted() findings {
+	slices.SortStableFunc(all, func(a, b *gatewaypb.Finding) int {
+		return slices.Index(severities, a.Severity) - slices.Index(severities, b.Severity)
+	})
+	return all
+}
+
+var outageRemedies = map[string]string{
+	"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
+	"leased":   "start a leased process; if one runs, check its log, and that the gateways reach it at the member's lease address",
+	"nats":     "restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores",
+}
+
+// Judge returns the findings that follow from the other fields of a summary.
+func Judge(c *gatewaypb.Cluster) []*gatewaypb.Finding {
+	var all findings
+	for _, alarm := range c.Alarms {
+		all.add("page", "alarm", "alarm", alarm, "NOSPACE: compact the history, raise the quota or free disk space, and the alarm clears automatically. "+
+			"CORRUPT: keep the member's data directory; `quartet status` shows the repair, or what it waits for")
+	}
+	for _, o := range c.Outages {
+		severity := "ticket"
+		if o.Process == "leased" {
+			severity = "page"
+		}
+		all.add(severity, "outage", o.Process+" "+o.Name, o.Detail, outageRemedies[o.Process])
+	}
+	for _, m := range c.Members {
+		all.addMember(m)
+	}
+	for _, g := range c.Gateways {
+		for _, d := range g.Differences {
+			all.add("ticket", "settings", "settings of "+g.Name, d, "give the gateway and all members the same setting")
+		}
+		for _, w := range g.Weaknesses {
+			all.add("warning", "guards", "guards of "+g.Name, w, "use the stricter setting, unless the difference is intended")
+		}
+	}
+	return all.sorted()
+}
+
+func (all *findings) addMember(m *gatewaypb.Member) {
+	name := cmp.Or(m.Name, m.Id)
+	switch {
+	case m.Trouble != "":
+		all.add("ticket", "member", "member "+name, m.Trouble,
+			"check the member's log output, disks and network, and restart any stopped daemon; if its Raft log is lost, run `quartet member replace`")
+	case m.Role == "joining":
+		all.add("ticket", "joining", "member "+name, "does not vote yet: "+cmp.Or(m.Waits, "its promotion is pending"), "start the member and let it catch up, or remove it")
+	case m.Role != "learner":
+		all.add("ticket", "network", "network to "+name, m.Waits, "allow connections between the members' peer URLs in both directions; "+
+			"if the member has a different history, keep its directory, and restore it like the others or replace it")
+	}
+	all.add("warning", "configuration", "configuration of "+name, m.Warning, "")
+}
+
+// addFailedReads names the cause of a failed linearizable read. /health shows the detail to anybody.
+func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
+	const effect = ", so writes and linearizable reads fail"
+	leads := func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.RaftRunning }
+	switch {
+	case !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetRaftRunning):
+		all.add("page", "quorum", "quorum", "this gateway reaches no consensusd with a Raft log"+effect, "start the members, or check the gateway's network")
+	case c.Advice != "":
+		all.add("page", "quorum", "quorum", "no quorum of the voters responds"+effect, c.Advice)
+	case !slices.ContainsFunc(c.Members, leads):
+		all.add("page", "leader", "leader", "no leader responds"+effect, "check the network between the members, and the disks of their Raft logs")
+	case !slices.ContainsFunc(daemons, func(a answers) bool { return serves(a.kept) }):
+		all.add("page", "stores", "stores", "no store serves"+effect, "start the stores, and follow the findings about the members")
+	default:
+		all.add("page", "reads", "reads", fmt.Sprintf("the leader has not confirmed a read, or no store has caught up with it, within %v", askMax),
+			"check the disks and the load of the members, and the network between the daemons")
+	}
+}
+
+// addSpace reports the writes that a member has stopped, or will stop for lack of space.
+func (all *findings) addSpace(m *gatewaypb.Member, a answers) {
+	const remedy = "check the disks of the Raft logs and their free space, and that each member's store follows its log"
+	all.add("page", "writes", "writes", a.ordered.GetWriteStall(), remedy)
+	all.add("ticket", "log", "Raft log of "+m.Name, a.ordered.GetLogShortage(), remedy)
+	quota := a.kept.GetQuotaBytes()
+	if quota > 0 && m.DataBytes > quota-quota/10 {
+		all.add("ticket", "quota", "quota of "+m.Name, fmt.Sprintf("%d%% is in use", m.DataBytes*100/quota), "compact the history, delete keys, or raise the quota")
+	}
+}
