@@ -2,18 +2,38 @@
 # The annotation "action" of each alert gives the remedy.
 # Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
 # `quartet member` processes or the gateways of `quartet up`.
+# If one Prometheus scrapes several clusters, give the targets of each a label "cluster". The chart sets the label "quartet".
 groups:
   - name: quartet
     rules:
+      - alert: QuartetRequestsFail
+        # The cause is no label, because a changing cause must not restart the delay.
+        expr: group by (cluster, quartet) (quartet_gatewayd_findings{severity="page"})
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: 'Requests of clients fail{{ range printf "group by (subject) (quartet_gatewayd_findings{severity=`page`, cluster=%q, quartet=%q})" $labels.cluster $labels.quartet | query }}; {{ .Labels.subject }}{{ end }}'
+          action: quartet status gives the cause and the remedy.
+      - alert: QuartetDegraded
+        # The excluded kinds have their own alerts.
+        expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"outage|joining"})
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The cluster needs attention: {{ $labels.subject }}"
+          action: quartet status gives the cause and the remedy.
       - alert: QuartetNoLeader
-        expr: sum(quartet_consensusd_is_leader) < 1
+        expr: sum by (cluster, quartet) (quartet_consensusd_is_leader) < 1
         for: 30s
         labels: {severity: page}
         annotations:
           summary: The cluster has no leader and cannot accept writes
           action: Restart the members or consensusd processes that are down. If a majority of the members is permanently lost, run `quartet member recover` on a remaining member.
       - alert: QuartetQuorumLost
-        expr: count(up{job=~"consensusd|member"} == 1) <= count(up{job=~"consensusd|member"}) / 2
+        # The second term finds a cluster whose members have all disappeared from service discovery.
+        expr: |
+          sum by (cluster, quartet) (up{job=~"consensusd|member"}) <= count by (cluster, quartet) (up{job=~"consensusd|member"}) / 2
+            or 0 * group by (cluster, quartet) (max_over_time(up{job=~"consensusd|member"}[1h])) unless on (cluster, quartet) up{job=~"consensusd|member"}
         for: 30s
         labels: {severity: page}
         annotations:
@@ -28,7 +48,7 @@ groups:
           action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
       - alert: QuartetOutage
         # Gateways report what `up` cannot: NATS is no target, and a dead gateway drops out of service discovery.
-        expr: group by (process, name) (quartet_gatewayd_outage)
+        expr: group by (cluster, quartet, process, name) (quartet_gatewayd_outage)
         for: 2m
         labels: {severity: ticket}
         annotations:
@@ -36,14 +56,14 @@ groups:
           action: Restart the process, or check its network. quartet status has the details.
       - alert: QuartetWeakerGuard
         # The delay lets a rolling change of a flag or a file finish.
-        expr: group by (name, flag) (quartet_gatewayd_weaker_guard)
+        expr: group by (cluster, quartet, name, flag) (quartet_gatewayd_weaker_guard)
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "Gateway {{ $labels.name }} has a weaker {{ $labels.flag }} than other endpoints"
           action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
       - alert: QuartetNoGateway
-        expr: max_over_time(up{job="gatewayd"}[1h]) == 1 unless on (job) up == 1
+        expr: max_over_time(up{job="gatewayd"}[1h]) unless on (cluster, quartet, job) up == 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -72,21 +92,21 @@ groups:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in 15 minutes"
           action: Check the disks and the network with `quartet doctor`. If the members are in different regions, raise --election-timeout on every member.
       - alert: QuartetMemberNotVoting
-        expr: sum by (reason) (quartet_consensusd_pending_voters{reason!~"ready|cooldown"}) > 0
+        expr: sum by (cluster, quartet, reason) (quartet_consensusd_pending_voters{reason!~"ready|cooldown"}) > 0
         for: 30m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} added members are not voters yet: {{ $labels.reason }}"
           action: "`quartet status` shows what each member is waiting for. Remove any member that was added by mistake. These members do not count towards the quorum."
       - alert: QuartetSlowLog
-        expr: histogram_quantile(0.99, sum by (instance, member, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
+        expr: histogram_quantile(0.99, sum by (cluster, quartet, instance, member, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "The p99 latency of Raft log appends on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           action: Move the Raft log to a dedicated or faster disk. Every write waits for the log to be synced.
       - alert: QuartetStoreBehind
-        expr: scalar(max(quartet_consensusd_commit_index)) - quartet_stored_applied_index > 10000
+        expr: max by (cluster, quartet) (quartet_consensusd_commit_index) - on (cluster, quartet) group_right quartet_stored_applied_index > 10000
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -141,7 +161,7 @@ groups:
           action: Compact old revisions, delete keys, or raise the quota.
       - alert: QuartetNoPrimaryLessor
         # The sum is absent if all lessors are down.
-        expr: sum(quartet_leased_is_primary) < 1 or max(up{job="leased"}) == 0
+        expr: sum by (cluster, quartet) (quartet_leased_is_primary) < 1 or max by (cluster, quartet) (up{job="leased"}) == 0
         for: 1m
         labels: {severity: page}
         annotations:
@@ -162,8 +182,8 @@ groups:
           action: Look for stores that restarted or fell behind at that time. Clients must read the keys to find out whether their writes were applied.
       - alert: QuartetFailedCalls
         expr: |
-          sum by (instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
-            / sum by (instance, grpc_method) (rate(grpc_server_handled_total[5m])) > 0.05
+          sum by (cluster, quartet, instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
+            / sum by (cluster, quartet, instance, grpc_method) (rate(grpc_server_handled_total[5m])) > 0.05
         for: 10m
         labels: {severity: ticket}
         annotations:
@@ -193,7 +213,7 @@ groups:
           action: The backup's log gives the reason. If it is a compaction, make the cluster keep its history for longer than a snapshot takes.
       - alert: QuartetBackupDown
         # The second term finds a backup that has disappeared from service discovery.
-        expr: max by (job) (up{job="backup"}) == 0 or (group by (job) (max_over_time(up{job="backup"}[1d])) unless on (job) up)
+        expr: max by (cluster, quartet, job) (up{job="backup"}) == 0 or (group by (cluster, quartet, job) (max_over_time(up{job="backup"}[1d])) unless on (cluster, quartet, job) up)
         for: 5m
         labels: {severity: ticket}
         annotations:

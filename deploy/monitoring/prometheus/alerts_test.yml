@@ -309,3 +309,54 @@ tests:
               summary: A certificate of s.crt at a has expired, or expires within 28 days
               action: Replace the certificate. New connections fail after its end. If the source is NATS, restart NATS afterwards.
       - {eval_time: 6h, alertname: QuartetCertificateExpires}
+  - name: a healthy cluster hides no fault of another, whichever label tells them apart
+    interval: 1m
+    input_series:
+      - {series: 'up{job="member", instance="a", cluster="well"}', values: '1x130'}
+      - {series: 'up{job="gatewayd", instance="g", cluster="well"}', values: '1x130'}
+      - {series: 'up{job="backup", instance="b", cluster="well"}', values: '1x130'}
+      - {series: 'quartet_consensusd_is_leader{cluster="well"}', values: '1x130'}
+      - {series: 'quartet_leased_is_primary{cluster="well"}', values: '1x130'}
+      - {series: 'quartet_consensusd_commit_index{cluster="well"}', values: '900000x130'}
+      - {series: 'up{job="member", instance="a", cluster="gone"}', values: '1 1 stale'}
+      - {series: 'up{job="backup", instance="b", cluster="gone"}', values: '1 1 stale'}
+      - {series: 'up{job="member", instance="a", quartet="dead"}', values: '1 0x130'}
+      - {series: 'up{job="gatewayd", instance="g", quartet="dead"}', values: '1 0x130'}
+      - {series: 'quartet_consensusd_is_leader', values: '0x130'}
+      - {series: 'quartet_leased_is_primary', values: '0x130'}
+      - {series: 'quartet_consensusd_commit_index', values: '7x130'}
+      - {series: 'quartet_stored_applied_index', values: '7x130'}
+    promql_expr_test:
+      - expr: group by (alertname, cluster, quartet) (ALERTS{alertstate="firing", alertname!="QuartetDaemonDown"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="QuartetQuorumLost", cluster="gone"}', value: 1}
+          - {labels: '{alertname="QuartetBackupDown", cluster="gone"}', value: 1}
+          - {labels: '{alertname="QuartetQuorumLost", quartet="dead"}', value: 1}
+          - {labels: '{alertname="QuartetNoGateway", quartet="dead"}', value: 1}
+          - {labels: '{alertname="QuartetNoLeader"}', value: 1}
+          - {labels: '{alertname="QuartetNoPrimaryLessor"}', value: 1}
+      - expr: count(ALERTS{severity="page", quartet="dead"})
+        eval_time: 2h
+        exp_samples: [{value: 2}]
+  - name: findings page although their cause changes, and name the cause of their own cluster
+    interval: 30s
+    input_series:
+      - {series: 'quartet_gatewayd_findings{severity="page", kind="leader", subject="leader"}', values: '1 stale 1 stale'}
+      - {series: 'quartet_gatewayd_findings{severity="page", kind="quorum", subject="quorum"}', values: '_ 1 stale 1 stale'}
+      - {series: 'quartet_gatewayd_findings{severity="page", kind="alarm", subject="alarm", cluster="b"}', values: '1x4 stale'}
+      - {series: 'quartet_gatewayd_findings{severity="ticket", kind="log", subject="Raft log of m1"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_findings{severity="warning", kind="configuration", subject="configuration of m1"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 100s
+        alertname: QuartetRequestsFail
+        exp_alerts:
+          - exp_labels: {severity: page}
+            exp_annotations: {summary: Requests of clients fail; quorum, action: quartet status gives the cause and the remedy.}
+          - exp_labels: {severity: page, cluster: b}
+            exp_annotations: {summary: Requests of clients fail; alarm, action: quartet status gives the cause and the remedy.}
+      - eval_time: 6m
+        alertname: QuartetDegraded
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: Raft log of m1}
+            exp_annotations: {summary: "The cluster needs attention: Raft log of m1", action: quartet status gives the cause and the remedy.}

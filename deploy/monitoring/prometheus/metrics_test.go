@@ -42,7 +42,7 @@ func checkExpressions(t *testing.T, kind harness.Kind, there map[string]bool) {
 	for from, expr := range expressions(t) {
 		for _, name := range names(expr) {
 			asked++
-			optional := name == "quartet_gatewayd_outage" || name == "quartet_certificate_expiry_timestamp_seconds" ||
+			optional := name == "quartet_gatewayd_findings" || name == "quartet_gatewayd_outage" || name == "quartet_certificate_expiry_timestamp_seconds" ||
 				name == "quartet_gatewayd_weaker_guard" || (kind != harness.Split && cacheMetric.MatchString(name))
 			if !there[name] && !optional {
 				t.Errorf("%s asks for %s, which nothing has", from, name)
