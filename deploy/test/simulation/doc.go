@@ -23,6 +23,8 @@
 //   - While a minority stays disabled, the other members serve and finish their repairs (outage.go).
 //   - After the last fault of a round, all members become ready voters of one history within serviceWithin.
 //   - A read succeeds although every store is slow (slow.go).
+//   - /health and the status are then green. Under further, lasting faults they agree with a probing client, and /livez
+//     fails only at a process with a fault of its own (signals.go).
 //   - The checks of package workload then pass. Before a loss of writes, those apply that need no cluster.
 //
 // After the last round, the members are separated, and no lessor may renew a lease (lessor.go). A gateway stops while it

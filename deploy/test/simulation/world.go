@@ -222,6 +222,10 @@ func (o *operator) runRound(round int) {
 	o.journal.say("checked %v", o.load)
 	o.load.Close()
 	o.checkSlowStores(checking, slices.Concat(members, o.gateways))
+	o.waitGreen()
+	if o.settings.Extended {
+		o.checkSignals()
+	}
 	o.rolledBack.Store(false)
 	o.mayConflict.Store(false)
 	for _, m := range o.hosts() {

@@ -16,3 +16,11 @@ holds() { test "$(etcdctl $cluster get "$1" --print-value-only)" = "$2"; }
 # over stops all that runs.
 over() { kill $(jobs -p) 2>/dev/null || true; wait; }
 tls() { echo "--cacert=$1/ca.crt --cert=$1/user-root.crt --key=$1/user-root.key"; }
+# green fails unless the status has no complaint and all listed endpoints are healthy within seconds.
+green() {
+  local end=$((SECONDS + 20)) status
+  until status=$(quartet status $cluster) && ! grep -E '^(FAILING|DEGRADED|DOWN|ALARM)' <<<"$status" && etcdctl $cluster endpoint health --cluster; do
+    test $SECONDS -lt $end
+    sleep 0.5
+  done
+}

@@ -40,6 +40,7 @@ fails quartet backup restore --from backups --data-dir earlier
 quartet member --data-dir earlier &
 ready
 holds k wanted
+green
 
 # The walk has no S3 server, so this command is only parsed. TestRandomHistoryInS3 uses a bucket.
 quartet() { command quartet "$@" --help >/dev/null; }

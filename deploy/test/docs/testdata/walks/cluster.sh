@@ -28,13 +28,16 @@ cd $HOST
 {{scaling: quartet gatewayd}} &
 cd ..
 serves db3:3379
+green
 
 {{operations: member add}} >said
 start 4 $(printed_flags)
 eventually voters 4
+green
 cluster=${cluster/https:\/\/db1:2379,/}
 {{operations: member remove}}
 eventually voters 3
+green
 rm said
 script -qec "{{operations: member replace db4}}" /dev/null >said & # on a terminal
 replacing=$!
@@ -42,6 +45,7 @@ eventually grep -e --initial-cluster said
 eventually grep 'waiting for its store.*[0-9]s' said
 start 5 $(printed_flags)
 wait $replacing
+green
 over
 
 on 2
@@ -50,6 +54,7 @@ on 2
 start 2
 ready
 holds kept yes
+green
 over
 
 {{troubleshooting: store verify}}
@@ -61,6 +66,7 @@ over
 start 2
 ready
 holds kept yes
+green
 over
 
 rm -r disks
@@ -71,3 +77,4 @@ for n in 1 2 3; do
 done
 ready
 holds kept yes
+green

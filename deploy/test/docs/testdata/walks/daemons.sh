@@ -14,6 +14,7 @@ wait $(jobs -p) || true
 for daemon in consensusd stored leased gatewayd; do quartet $daemon --config-file cluster.yaml & done
 ready
 holds /state saved
+green
 test -d store/restore.replaced-*/badger
 
 {{operations: go install}}

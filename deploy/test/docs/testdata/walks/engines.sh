@@ -8,4 +8,5 @@ over
 } &
 ready
 holds kept yes
+green
 test -d quartet-data/m3/store/pebble

@@ -56,4 +56,5 @@ done
 for port in 2379 22379 32379; do cluster=--endpoints=127.0.0.1:$port; ready; holds key second; done
 test "$(etcdctl get key --rev 2 --print-value-only)" = first
 etcdctl put key third
+green
 test -d m1.etcd/store

@@ -38,6 +38,7 @@ serve holds first etcd
 grep -q "imported etcd's data" m?.log
 same_members() { test "$(etcdctl member list)" = "$members"; }
 eventually same_members
+green
 etcdctl put second quartet
 
 SOURCE=127.0.0.1:2379
