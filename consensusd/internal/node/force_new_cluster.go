@@ -37,6 +37,8 @@ func Alone(s Storage, id membership.Identity) (membership.Identity, Meta, error)
 	self.Learner, self.PendingVoter, self.AutoPromote = false, false, false
 	// An outdated version would look like a rolling upgrade, in which gateways trust the former cluster's signing key.
 	self.Protocol = version.Protocol()
+	// The former cluster's gateways may be lost, or may stay with it. Any others announce themselves again.
+	self.Gateways = nil
 	// Two members that are recovered separately get the same epoch, so each needs a new history ID.
 	self.History = rand.Uint64() | 1
 	removed := slices.Clip(state.Removed)
