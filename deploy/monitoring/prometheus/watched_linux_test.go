@@ -25,9 +25,11 @@ import (
 
 const (
 	// The addresses are in the test's own network namespace. endpoint belongs to the last process that a fault strikes.
-	endpoint, prometheusAddress = "127.0.0.1:2003", "127.0.0.1:9090"
+	endpoint          = "127.0.0.1:2003"
+	prometheusAddress = "127.0.0.1:9090"
 	// signalsWithin limits one reading of all signals, and stateWithin the wait for the expected reading.
-	signalsWithin, stateWithin = 12 * time.Second, 2 * time.Minute
+	signalsWithin = 12 * time.Second
+	stateWithin   = 2 * time.Minute
 )
 
 // watched is a cluster of three members that a Prometheus server scrapes.

@@ -25,10 +25,16 @@ var storeMethods = []string{
 
 // hangCalls makes all calls to m hang, or the calls of one method of its store.
 func (n *nemesis) hangCalls(m *machine) func() {
-	h := &hang{methods: "/", ended: make(chan struct{})}
 	if m == m.store && n.r.IntN(3) > 0 {
-		h.methods = pick(n.r, storeMethods...)
+		return n.hangMethods(m, pick(n.r, storeMethods...))
 	}
+	return n.hangAllCalls(m)
+}
+
+func (n *nemesis) hangAllCalls(m *machine) func() { return n.hangMethods(m, "/") }
+
+func (n *nemesis) hangMethods(m *machine, prefix string) func() {
+	h := &hang{methods: prefix, ended: make(chan struct{})}
 	m.hang.Store(h)
 	return n.announce("calls of "+h.methods+"* hang", m, func() {
 		m.hang.CompareAndSwap(h, nil)

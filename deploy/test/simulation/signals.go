@@ -32,6 +32,8 @@ type signals struct {
 
 // checkSignals starts lasting faults on any number of members. At each endpoint, /health and the status must then agree with
 // what a client experiences. After the faults, everything must be green.
+//
+// A single method that hangs at every store is no fault here, because only a probe that writes could notice it.
 func (o *operator) checkSignals() {
 	n := &nemesis{o.world, o.r}
 	var struck machines
@@ -39,7 +41,7 @@ func (o *operator) checkSignals() {
 	degraded := false
 	for range pick(o.r, 1, 1, 2) {
 		targets := o.sameDaemons()
-		fault := pick(o.r, n.cutOneWay, n.partition, n.stallDisk, n.fillDisk, n.hangCalls)
+		fault := pick(o.r, n.cutOneWay, n.partition, n.stallDisk, n.fillDisk, n.hangAllCalls)
 		if o.r.IntN(2) == 0 {
 			fault = pick(o.r, n.kill, n.pause, n.cutOff)
 			degraded = len(o.currentMembers()) > 1
