@@ -215,7 +215,7 @@ func (in *instance) meet(start *consensuspb.DeliverStart) error {
 		// The store may now copy another store, as an empty store does. Its next position must not count as a lost log.
 		return in.marker.CheckStore(logid.ID{}, true)
 	}
-	err := in.marker.CheckStore(store, in.hub.Ready() > 0)
+	err := in.checkMarker(start)
 	if err == nil && in.lacks(start.Receipt) {
 		err = in.marker.MarkLost()
 	}
@@ -229,6 +229,23 @@ func (in *instance) meet(start *consensuspb.DeliverStart) error {
 		in.connect()
 	}
 	return err
+}
+
+// checkMarker applies Marker.CheckStore. A store whose --member-consensus was corrected has its data from another member.
+// It counts as empty if this log has the store's history, which a second bootstrap would have changed.
+func (in *instance) checkMarker(start *consensuspb.DeliverStart) error {
+	ready := in.hub.Ready() > 0
+	st, _ := in.node.Observe()
+	store := logid.FromProto(start.After)
+	r := start.Receipt
+	moved := r.GetEpoch() == st.Epoch && r.GetMemberId() != st.MemberId
+	switch {
+	case moved && (r.History == st.History || r.History == 0): // 0: the store has left before the cluster was formed
+		store = logid.ID{}
+	case moved && st.History == 0 && (in.openedLast > 0 || in.listed.Find(r.MemberId) != nil):
+		ready = false // the replay of the log or a leader will supply the history
+	}
+	return in.marker.CheckStore(store, ready)
 }
 
 // lacks reports whether an earlier process of this member delivered an entry that the log did not have

@@ -33,6 +33,7 @@ type server struct {
 	leasepb.UnimplementedStatusesServer
 	lessor    *lessor.Lessor
 	directory *cluster.Directory
+	store     string // the address of the local store
 }
 
 // relay returns the lessor of the leading member if the caller has asked for a relay, and otherwise nil.
@@ -158,6 +159,7 @@ func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*l
 	res, err := s.lessor.Status(ctx)
 	if err == nil && r.GetWithCertificates() {
 		res.Certificates = trust.Expiries()
+		res.StoreAddress = s.store
 	}
 	return res, toStatus(err)
 }

@@ -421,7 +421,11 @@ type Status struct {
 	// Store_lost is true while the lessor has no connection to its store.
 	StoreLost bool `protobuf:"varint,8,opt,name=store_lost,json=storeLost,proto3" json:"store_lost,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
-	Certificates  map[string]int64 `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Certificates map[string]int64 `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Store_address is the value of --store, sent with the certificates. Releases up to 0.6.0 send neither this field nor the next.
+	StoreAddress string `protobuf:"bytes,10,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
+	// Duplicated is true if another lessor has recently claimed to be the primary for the same member.
+	Duplicated    bool `protobuf:"varint,11,opt,name=duplicated,proto3" json:"duplicated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -519,6 +523,20 @@ func (x *Status) GetCertificates() map[string]int64 {
 	return nil
 }
 
+func (x *Status) GetStoreAddress() string {
+	if x != nil {
+		return x.StoreAddress
+	}
+	return ""
+}
+
+func (x *Status) GetDuplicated() bool {
+	if x != nil {
+		return x.Duplicated
+	}
+	return false
+}
+
 var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
@@ -543,7 +561,7 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\fListResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xf2\x02\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xb7\x03\n" +
 	"\x06Status\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aprimary\x18\x02 \x01(\bR\aprimary\x12\x14\n" +
@@ -554,7 +572,12 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\x05index\x18\a \x01(\x04R\x05index\x12\x1d\n" +
 	"\n" +
 	"store_lost\x18\b \x01(\bR\tstoreLost\x12N\n" +
-	"\fcertificates\x18\t \x03(\v2*.quartet.lease.v1.Status.CertificatesEntryR\fcertificates\x1a?\n" +
+	"\fcertificates\x18\t \x03(\v2*.quartet.lease.v1.Status.CertificatesEntryR\fcertificates\x12#\n" +
+	"\rstore_address\x18\n" +
+	" \x01(\tR\fstoreAddress\x12\x1e\n" +
+	"\n" +
+	"duplicated\x18\v \x01(\bR\n" +
+	"duplicated\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xca\x02\n" +

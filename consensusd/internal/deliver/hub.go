@@ -205,7 +205,8 @@ func (h *Hub) First() (uint64, error) {
 	return max(first, h.mu.awaited+1), err
 }
 
-// Progress is where the stores stand now.
+// Progress returns the positions of the stores. While a local store is attached, the detached ones do not count:
+// a store that was renamed, or has moved to another member, would prevent every truncation.
 func (h *Hub) Progress() Progress {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -215,6 +216,9 @@ func (h *Hub) Progress() Progress {
 	}
 	first, known := true, false
 	for _, s := range h.mu.stores {
+		if s.streams == 0 && h.attachedLocalLocked() != nil {
+			continue
+		}
 		known = known || s.own
 		if s.streams > 0 {
 			p.Attached = true

@@ -153,7 +153,8 @@ func TestProgressIsTheLeastSyncedAndTheFurthestApplied(t *testing.T) {
 	log := raft.NewMemoryStorage()
 	h := newHub(log, 0)
 	fill(t, log, h, entries(1, 1, 100, 10))
-	a, b := &stream{hub: h, name: "a", wake: make(chan struct{}, 1)}, &stream{hub: h, name: "b", wake: make(chan struct{}, 1)}
+	a := &stream{hub: h, name: "a", wake: make(chan struct{}, 1)}
+	b := &stream{hub: h, name: "b", own: true, wake: make(chan struct{}, 1)}
 	if p := h.Progress(); p != (Progress{}) {
 		t.Errorf("without stores: %+v", p)
 	}

@@ -26,6 +26,7 @@ type stream struct {
 
 	taken  atomic.Uint64 // the last index that the stream no longer needs from the ring
 	synced uint64        // as the store says; guarded by Hub.mu
+	served bool          // set by attach; guarded by Hub.mu
 }
 
 // Serve runs one Deliver call until the store leaves, the call's context ends or stop is closed.
@@ -199,14 +200,30 @@ func (h *Hub) enter(s *stream, applied uint64) {
 	}
 }
 
-// leave records that the stream of the local store has ended with err.
+// leave records that the stream of the local store has ended with err. A second store that has named this member
+// takes its place, unless the log has refused s: the other stream may then be a stale one of the same store.
 func (h *Hub) leave(s *stream, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.own == s {
 		h.mu.own = nil
 		h.storeFits.Store(errors.Is(err, errs.ErrNotReady)) // the store retries until its position is committed here
+		other := h.attachedLocalLocked()
+		if other != nil && s.served {
+			h.mu.own = other
+			h.storeFits.Store(true)
+		}
 	}
+}
+
+// attachedLocalLocked returns an attached stream whose store takes this member for its local one, or nil.
+func (h *Hub) attachedLocalLocked() *stream {
+	for s := range h.mu.streams {
+		if s.own && s.served {
+			return s
+		}
+	}
+	return nil
 }
 
 func (h *Hub) attach(s *stream, applied uint64) error {
@@ -226,7 +243,8 @@ func (h *Hub) attach(s *stream, applied uint64) error {
 	// A store that comes back further behind has lost what was not synced, or
 	// everything; its word replaces what it said before.
 	p.streams++
-	p.own = p.own || h.mu.own == s
+	p.own = p.own || s.own
+	s.served = true
 	p.applied, p.synced = applied, min(p.synced, applied)
 	h.mu.streams[s] = struct{}{}
 	h.metrics.Streams.Set(float64(len(h.mu.streams)))

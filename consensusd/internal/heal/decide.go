@@ -269,7 +269,7 @@ func decideForm(e *Evidence) Decision {
 	case e.JoinOnly:
 		return wait("no peer with a Raft log responds, and " + joinOnlyFlags + " forbids a new cluster; start the other members")
 	case e.Store == nil:
-		return wait("the local store has not connected, so it may have data")
+		return wait("the local store has not connected, so it may have data; a separate stored must have this member first in --member-consensus")
 	case e.BackupErr != nil:
 		return wait("a copy of the data may exist: %v", e.BackupErr)
 	case !e.Listened && !e.AllListed:

@@ -33,6 +33,8 @@ type machine struct {
 	disabled atomic.Bool
 	// mayRefuse is true while the member has a directory that does not belong to it (mistakes.go).
 	mayRefuse atomic.Bool
+	// miswired, if not nil, is the member that a separate store takes for its local one (mistakes.go).
+	miswired atomic.Pointer[machine]
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
 	id  atomic.Pointer[string]
 	led atomic.Uint64

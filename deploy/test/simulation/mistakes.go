@@ -23,7 +23,7 @@ const mistakeLasts = 15 * time.Second
 
 // mistakes returns the actions of this file.
 func (o *operator) mistakes() []func() {
-	return []func(){o.joinRestored, o.restoreOne, o.swapStores, o.startCopy, o.outgrowLogDisks, o.outliveLineage}
+	return []func(){o.joinRestored, o.restoreOne, o.swapStores, o.miswireStore, o.startCopy, o.outgrowLogDisks, o.outliveLineage}
 }
 
 // begin counts a mistake, adds it to the schedule, and gives it time.
@@ -127,6 +127,23 @@ func (o *operator) swapStores() {
 	check(errors.Join(os.Rename(first, first+".swap"), os.Rename(second, first), os.Rename(first+".swap", second)))
 	taken.restore()
 	release()
+	o.waitIntact()
+}
+
+// miswireStore runs a separate store with another member first in --member-consensus, and then corrects the flag.
+func (o *operator) miswireStore() {
+	members := o.shuffled()
+	if len(members) < 3 || !o.settings.Split {
+		return
+	}
+	o.waitIntact()
+	o.begin(members[0], "a store takes another member for its own")
+	store := members[0].store
+	store.miswired.Store(members[1])
+	machines{store}.kill()
+	time.Sleep(mistakeLasts)
+	store.miswired.Store(nil)
+	machines{store}.kill()
 	o.waitIntact()
 }
 

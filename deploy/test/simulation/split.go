@@ -41,6 +41,10 @@ func (p *process) openDaemon(dialer dial.Dialer) (daemon.Service, error) {
 		if m.world.settings.Bus {
 			deps.Bus = p
 		}
+		wrong := m.miswired.Load()
+		if wrong != nil {
+			c.Store.MemberConsensus = []string{wrong.peerAddress()}
+		}
 		if m.world.settings.StoresFailOver {
 			c.Store.MemberConsensus = append(c.Store.MemberConsensus, c.Lease.Seeds...)
 		}

@@ -29,7 +29,14 @@ type claims struct {
 	probedAt logid.Index
 	// confirmed is the last claim under which the primary has responded to a probe.
 	confirmed uint64
+	// certain is true if every successful claim for this member after won must be another lessor's.
+	won             uint64
+	certain         bool
+	duplicatedUntil time.Duration
 }
+
+// duplicateShown is how long the status reports a claim of a second lessor for this member.
+const duplicateShown = 5 * time.Second
 
 // maybeClaim claims once in each term that this member leads, after a restart, and when the primary is silent. A view
 // with an older term than the feed's is outdated, and a claim would take the role from the new leader's lessor.
@@ -42,6 +49,9 @@ func (m *machine) maybeClaim() {
 		return
 	}
 	own := m.feed.claimant == m.self && m.feed.claim != 0
+	if own && m.claims.certain && m.feed.claim > m.claims.won {
+		m.claims.duplicatedUntil = m.now + duplicateShown
+	}
 	silent := m.now-m.claims.heard > m.cfg.SilenceMax+time.Duration(m.view.rank)*staggerStep
 	if own || silent || (leads && m.view.term > m.claims.term) {
 		m.claim()
@@ -65,6 +75,7 @@ func (m *machine) claim() {
 		body: &logpb.LessorClaim{Member: m.self, Expected: seen},
 		done: func(m *machine, index uint64, err error) {
 			m.claims.underWay = false
+			m.claims.certain = err == nil || (m.claims.certain && errors.Is(err, errs.ErrStaleClaim))
 			// The feed may still have to show it; until then, and after a refusal,
 			// another claim would be in vain.
 			m.claims.notYet = m.now + retryPause
@@ -73,6 +84,7 @@ func (m *machine) claim() {
 				return
 			}
 			m.mine = index
+			m.claims.won = index
 			if leads {
 				m.claims.term = max(m.claims.term, term)
 			}

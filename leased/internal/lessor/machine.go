@@ -318,7 +318,7 @@ func (m *machine) onView(v view) {
 // status is what the lessor says about itself.
 func (m *machine) status() *leasepb.Status {
 	return &leasepb.Status{
-		MemberId: m.self, Primary: m.primary,
+		MemberId: m.self, Primary: m.primary, Duplicated: m.now < m.claims.duplicatedUntil,
 		Claim: m.feed.claim, ClaimMember: m.feed.claimant, Leases: int64(len(m.leases)),
 		Revision: m.feed.revision, Index: uint64(m.feed.at.Index), StoreLost: !m.feed.attached,
 	}
