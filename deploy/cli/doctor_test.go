@@ -89,7 +89,7 @@ func TestJudgements(t *testing.T) {
 		"a trial":    {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "127.0.0.1", ""), member("b", "127.0.0.1", "")}}), nil},
 		"unheard":    {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{{Name: "a", Role: "follower", Waits: "the leader does not hear it"}}}), []string{"network to a"}},
 		"upgrading":  {[]finding{judgeReleases([]*gatewaypb.Member{{Release: "0.1.0"}, {Release: "0.2.0"}})}, []string{"releases"}},
-		"outage":     {judgeCluster(&gatewaypb.Cluster{Outages: []*gatewaypb.Outage{{Process: "nats", Name: "bus:4222"}}}), []string{"nats bus:4222"}},
+		"outage":     {judgeCluster(&gatewaypb.Cluster{Outages: []*gatewaypb.Outage{{Process: "nats", Name: "bus:4222", Detail: "is silent"}}}), []string{"nats bus:4222"}},
 		"settings":   {judgeCluster(&gatewaypb.Cluster{Gateways: []*gatewaypb.Gateway{{Name: "f"}, {Name: "g", Differences: []string{"x"}}}}), []string{"settings of g"}},
 		"in trouble": {judgeCluster(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", "lost")}, Alarms: []string{"NOSPACE"}}), []string{"alarm", "member a"}},
 	} {

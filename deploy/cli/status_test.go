@@ -54,7 +54,7 @@ func TestStatusFitsTheScreenAndKeepsAllText(t *testing.T) {
 			if squeeze(status) != strings.NewReplacer("§", name, "¶", squeeze(problem)).Replace(short) {
 				t.Fatalf("text is missing:\n%s", status)
 			}
-			if !usual.MatchString(status) || strings.Count(status, "fenced:") != length/4*5 {
+			if !usual.MatchString(status) || strings.Count(status, "fenced:") != length/4*6 {
 				t.Fatalf("a short row or a short word is broken:\n%s", status)
 			}
 		}
