@@ -113,7 +113,8 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	gateways := []string{"GATEWAY\tBOUND TO\tWATCHERS\tCONNS\tREQ/S\tEVENTS/S\tCLIENTS"}
 	byName := func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Name, b.Name) }
 	for _, m := range slices.SortedStableFunc(slices.Values(c.Members), byName) {
-		members, stores = append(members, memberRow(m)), append(stores, storeRow(m))
+		members = append(members, memberRow(m, c.Findings))
+		stores = append(stores, storeRow(m))
 	}
 	sections := []string{
 		wrap(fmt.Sprintf("cluster %s, term %d\nrevision %d (compacted at %d), %s, %s",
@@ -156,8 +157,13 @@ func notices(c *gatewaypb.Cluster) (all []string) {
 }
 
 // memberRow returns a member's cells. A dash stands for a figure of a daemon that has not responded.
-func memberRow(m *gatewaypb.Member) string {
+func memberRow(m *gatewaypb.Member, findings []*gatewaypb.Finding) string {
 	state := cmp.Or(m.Trouble, m.Waits, "healthy")
+	for _, f := range findings {
+		if state == "healthy" && (f.Subject == "wiring of "+m.Name || f.Subject == "Raft log of "+m.Name) {
+			state = "degraded; see below"
+		}
+	}
 	if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
 		state = "ready to be promoted"
 	}

@@ -76,3 +76,13 @@ b     -
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
+
+func TestMiswiredMemberIsNotHealthy(t *testing.T) {
+	findings := []*gatewaypb.Finding{{Subject: "wiring of a"}, {Subject: "Raft log of b"}}
+	for name, healthy := range map[string]bool{"a": false, "b": false, "c": true} {
+		row := memberRow(&gatewaypb.Member{Name: name}, findings)
+		if strings.HasSuffix(row, "healthy") != healthy {
+			t.Errorf("the row is %q", row)
+		}
+	}
+}

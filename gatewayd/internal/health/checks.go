@@ -91,8 +91,16 @@ func (h *Checks) MustKeepRunning(ctx context.Context) bool {
 	return err == nil && (status.Fenced != "" || status.Filling)
 }
 
-// LacksStores implements httpapi.Checker.
-func (h *Checks) LacksStores() bool { return !h.InMember && h.Directory.Applied().IsZero() }
+// LacksStores implements httpapi.Checker. Heartbeats alone prove nothing, because a link can fail in one direction.
+func (h *Checks) LacksStores(ctx context.Context) bool {
+	if h.InMember {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)
+	defer cancel()
+	_, err := members.StoreStatus(ctx, h.Directory, h.Edge.Identity().MemberID)
+	return err != nil || h.Directory.Applied().IsZero()
+}
 
 // Cause implements httpapi.Checker.
 func (h *Checks) Cause(ctx context.Context) string {

@@ -23,7 +23,7 @@ type Checker interface {
 	// gateway that can serve without the cluster.
 	MustKeepRunning(context.Context) bool
 	// LacksStores reports whether the gateway runs in its own process, and no store serves it.
-	LacksStores() bool
+	LacksStores(context.Context) bool
 	// Cause returns a suffix for an error that says why requests fail, or "".
 	Cause(context.Context) string
 	// WriteStall returns why the leader commits no writes, or "".
@@ -69,7 +69,7 @@ func (c *checks) handle(mux *http.ServeMux) {
 
 // alive passes if a store serves a read, or if a restart would not help.
 func (c *checks) alive(ctx context.Context) error {
-	if c.LacksStores() || c.MustKeepRunning(ctx) {
+	if c.MustKeepRunning(ctx) || c.LacksStores(ctx) {
 		return nil
 	}
 	return c.Read(ctx, true)

@@ -22,7 +22,7 @@ func (s memberState) MustKeepRunning(context.Context) bool                      
 func (s memberState) CaughtUp(context.Context) error                            { return s.behind }
 func (s memberState) Read(context.Context, bool) error                          { return s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
-func (memberState) LacksStores() bool                                           { return false }
+func (memberState) LacksStores(context.Context) bool                            { return false }
 func (memberState) Cause(context.Context) string                                { return "" }
 func (s memberState) WriteStall(context.Context) string                         { return s.stall }
 func (memberState) HasLeader() bool                                             { return true }

@@ -273,9 +273,9 @@ func trouble(m *consensuspb.Member, a answers) string {
 	case time.Duration(a.ordered.SlowestWrite) > logWriteMax:
 		return "the disk of the Raft log is stalled"
 	case a.ordered.StoreMissing:
-		return "stored does not follow the member's consensusd"
+		return "stored does not follow the member's consensusd; check its --member-consensus"
 	case a.lent.StoreLost:
-		return "leased does not reach the member's store"
+		return "leased does not reach the member's store; check its --consensus and --store"
 	case a.ejected:
 		return "store is behind the log"
 	default:
