@@ -152,6 +152,7 @@ func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (
 	st, err := s.c.status()
 	if err == nil {
 		st.LogShortage, st.WriteStall = s.c.node.Shortages()
+		st.LocalStores = int32(s.c.hub.Progress().Locals)
 	}
 	if err == nil && r.GetWithCertificates() {
 		st.Certificates = trust.Expiries()

@@ -72,7 +72,7 @@ func (s *server) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
 			for _, mark := range p.traces {
 				trace.Part(mark, "leased", "renew", p.began)
 			}
-			err = stream.Send(&leasepb.KeepAliveResults{Ttls: res.TTLs, Revision: res.Revision, RaftTerm: uint64(res.Term)})
+			err = stream.Send(&leasepb.KeepAliveResults{Ttls: res.TTLs, Revision: res.Revision, RaftTerm: uint64(res.Term), Contested: res.Contested})
 		}
 		if err != nil {
 			return toStatus(err)

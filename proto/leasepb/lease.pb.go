@@ -127,8 +127,10 @@ type KeepAliveResults struct {
 	// Ttls are seconds, one per id; 0 when the lease does not exist.
 	Ttls []int64 `protobuf:"varint,1,rep,packed,name=ttls,proto3" json:"ttls,omitempty"`
 	// Revision and raft_term are what the renewal was based on.
-	Revision      int64  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	RaftTerm      uint64 `protobuf:"varint,3,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
+	Revision int64  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	RaftTerm uint64 `protobuf:"varint,3,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
+	// Contested is true while lessors keep taking the role from each other, so that no lease expires.
+	Contested     bool `protobuf:"varint,4,opt,name=contested,proto3" json:"contested,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -182,6 +184,13 @@ func (x *KeepAliveResults) GetRaftTerm() uint64 {
 		return x.RaftTerm
 	}
 	return 0
+}
+
+func (x *KeepAliveResults) GetContested() bool {
+	if x != nil {
+		return x.Contested
+	}
+	return false
 }
 
 type TimeToLiveRequest struct {
@@ -547,11 +556,12 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"intervalMs\":\n" +
 	"\x0eKeepAliveBatch\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\x12\x16\n" +
-	"\x06traces\x18\x02 \x03(\fR\x06traces\"_\n" +
+	"\x06traces\x18\x02 \x03(\fR\x06traces\"}\n" +
 	"\x10KeepAliveResults\x12\x12\n" +
 	"\x04ttls\x18\x01 \x03(\x03R\x04ttls\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x1b\n" +
-	"\traft_term\x18\x03 \x01(\x04R\braftTerm\"%\n" +
+	"\traft_term\x18\x03 \x01(\x04R\braftTerm\x12\x1c\n" +
+	"\tcontested\x18\x04 \x01(\bR\tcontested\"%\n" +
 	"\x11TimeToLiveRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"Q\n" +
 	"\x12TimeToLiveResponse\x12!\n" +

@@ -82,6 +82,9 @@ type Progress struct {
 	// it has synced, which may be more than this log has.
 	Own       bool
 	OwnSynced logid.Index
+	// Locals counts the attached stores that take this member for theirs. Departed is true if Synced omits a detached one.
+	Locals   int
+	Departed bool
 }
 
 // Hub delivers one member's log.
@@ -214,9 +217,15 @@ func (h *Hub) Progress() Progress {
 	if h.mu.own != nil {
 		p.Own, p.OwnSynced = true, logid.Index(h.mu.own.synced)
 	}
+	for s := range h.mu.streams {
+		if s.own && s.served {
+			p.Locals++
+		}
+	}
 	first, known := true, false
 	for _, s := range h.mu.stores {
-		if s.streams == 0 && h.attachedLocalLocked() != nil {
+		if s.streams == 0 && p.Locals > 0 {
+			p.Departed = true
 			continue
 		}
 		known = known || s.own

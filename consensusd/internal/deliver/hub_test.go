@@ -171,7 +171,8 @@ func TestProgressIsTheLeastSyncedAndTheFurthestApplied(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.progress(b, at(60), at(50))
-	if p := h.Progress(); p != (Progress{Attached: true, Applied: 80, Synced: 50, Own: true, OwnSynced: 50}) {
+	p := h.Progress()
+	if p != (Progress{Attached: true, Applied: 80, Synced: 50, Own: true, OwnSynced: 50, Locals: 1}) {
 		t.Errorf("two stores: %+v", p)
 	}
 	h.progress(a, at(1000), at(1000)) // more than was delivered

@@ -34,7 +34,7 @@ func TestSecondLocalStoreLeavesNoTrace(t *testing.T) {
 	h.leave(second, nil)
 	h.progress(local, logid.ID{Index: 90}, logid.ID{Index: 80})
 	got := h.Progress()
-	if h.StoreMissing() || got.Synced != 80 || got.OwnSynced != 80 {
+	if h.StoreMissing() || got.Synced != 80 || got.OwnSynced != 80 || !got.Departed {
 		t.Errorf("got %+v and missing=%t", got, h.StoreMissing())
 	}
 	emptied := &stream{hub: h, name: local.name, own: true}

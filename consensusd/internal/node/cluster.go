@@ -190,6 +190,9 @@ func (n *Node) withTail(least uint64) uint64 {
 // maybeTruncate drops the entries that the leader has released and the local store has synced. The larger the log is, the
 // more it drops besides, but never an entry that the stores of a quorum have not synced.
 func (n *Node) maybeTruncate(own deliver.Progress, size uint64) {
+	if own.Departed && len(n.state.Members) == 1 {
+		return // the detached store may be the listed one, and would have no store to copy
+	}
 	limits := n.logLimits()
 	synced := min(n.cluster.quorumSynced, n.delivered)
 	below := min(n.cluster.truncate, uint64(own.Synced), n.delivered)

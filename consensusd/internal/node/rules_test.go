@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -86,6 +87,19 @@ func TestFollowerTruncatesOnlyWhatStoresHaveSynced(t *testing.T) {
 		_, got := n.appender.take()
 		if got.truncate != c.below || got.meta.Applied != n.delivered {
 			t.Errorf("%+v: truncated below %d with the metadata %+v", c, got.truncate, got.meta)
+		}
+	}
+}
+
+func TestOnlyMemberKeepsItsLogForADetachedStore(t *testing.T) {
+	for members, want := range map[int]uint64{1: 0, 2: 300} {
+		n := bareFollower()
+		n.deps.Storage = sizedLog{size: 399}
+		n.onReport(n.lead, &peerpb.Report{Truncate: 300, QuorumSynced: 300})
+		n.state.Members = membership.List{{Id: 1}, {Id: 2}}[:members]
+		n.maybeTruncate(deliver.Progress{Synced: 300, Departed: true}, 399)
+		if n.cluster.truncated != want {
+			t.Errorf("with %d members, the log is truncated below %d", members, n.cluster.truncated)
 		}
 	}
 }

@@ -229,6 +229,10 @@ func TestWiringSlipsNameTheirFlag(t *testing.T) {
 			c.waitWiring(t, remedy)
 		}
 	}
+	spare := &process{name: "spare", dir: c.dir, args: []string{"stored", "--listen=" + freeAddress(t), "--data-dir=spare", "--member-consensus=" + m.consensus}}
+	spare.start(t, present)
+	c.waitWiring(t, "Only the stored at "+m.store)
+	spare.stop(t)
 	second := &process{name: "second", dir: c.dir, args: []string{"leased", "--listen=" + freeAddress(t), "--consensus=" + m.consensus, "--store=" + m.store}}
 	second.start(t, present)
 	c.members[0].processes[leasedAt].stop(t) // so that m2 has the primary lessor

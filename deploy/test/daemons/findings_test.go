@@ -61,3 +61,18 @@ func TestProbesDoNotWrite(t *testing.T) {
 		}
 	})
 }
+
+// Each lessor takes the role from a primary that it cannot reach, and every takeover extends the leases.
+func TestLessorsThatDeposeEachOtherPage(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, nil)
+		c.lessorCalls.block("/quartet.lease.", errBlocked)
+		time.Sleep(15 * time.Second)
+		got := g.findings(t)
+		if !slices.Equal(got, []string{"page leased (the primary lessor)"}) || g.passes(t, "/health") {
+			t.Errorf("/health passes, or the findings are %q", got)
+		}
+		c.lessorCalls.unblock()
+		eventually(t, "all is green", func() bool { return len(g.findings(t)) == 0 && g.passes(t, "/health") })
+	})
+}

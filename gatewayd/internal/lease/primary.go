@@ -80,9 +80,12 @@ func (r *Renewer) doubt(ctx context.Context, member uint64, leave context.Cancel
 }
 
 // AwaitPrimary returns when the primary lessor has acknowledged an empty batch of keep-alives. It waits through a
-// failover, and fails immediately if no lessor accepts calls.
+// failover, and fails immediately if no lessor accepts calls, or if the lessors keep deposing each other.
 func (r *Renewer) AwaitPrimary(ctx context.Context) error {
-	_, err := atPrimary(ctx, r, 0, renewNothing)
+	results, err := atPrimary(ctx, r, 0, renewNothing)
+	if results.GetContested() {
+		return errNoLessor
+	}
 	return err
 }
 

@@ -31,7 +31,7 @@ func (all findings) sorted() findings {
 
 var outageRemedies = map[string]string{
 	"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
-	"leased":   "start a leased process; if one runs, check its log, and that the gateways reach it at the member's lease address",
+	"leased":   "start a leased process; if one runs, check its log, and that the gateways and the other lessors reach it at the member's lease address",
 	"nats":     "restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores",
 }
 

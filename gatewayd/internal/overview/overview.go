@@ -122,7 +122,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	if readErr != nil {
 		found.addFailedReads(summary, all)
 	} else if lessorErr != nil {
-		detail := "is missing, so keep-alives fail, and leases and locks no longer expire"
+		detail := "is missing or keeps changing, so keep-alives may fail, and leases and locks no longer expire"
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
 	}
 	reportCertificates(summary, all, reports.States)

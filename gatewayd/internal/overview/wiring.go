@@ -41,6 +41,9 @@ func wiringFindings(view cluster.View, all []answers) (found []*gatewaypb.Findin
 		if a.lent == nil || (a.ordered != nil && m.Reachable) {
 			check("leased", "lease", "as --consensus", cluster.Member.GetLeaseAddress, a.lent != nil, a.lent.GetMemberId())
 		}
+		if a.ordered.GetLocalStores() > 1 {
+			report("several stores take this member for theirs", "Only the stored at "+m.StoreAddress+" may have it first in --member-consensus.")
+		}
 		reads := a.lent.GetStoreAddress()
 		if a.lent.GetMemberId() == m.Id && reads != m.StoreAddress && slices.ContainsFunc(others, func(o cluster.Member) bool { return o.StoreAddress == reads }) {
 			report("leased reads the store of another member at "+reads, "Restart that leased with --store="+m.StoreAddress+".")

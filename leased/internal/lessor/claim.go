@@ -33,10 +33,27 @@ type claims struct {
 	won             uint64
 	certain         bool
 	duplicatedUntil time.Duration
+	// takeovers counts the claims that have followed each other within settleTime, the last one at takenAt.
+	takeovers int
+	takenAt   time.Duration
 }
 
 // duplicateShown is how long the status reports a claim of a second lessor for this member.
 const duplicateShown = 5 * time.Second
+
+// The role is contested after more takeovers than a rolling restart causes, until one claim lasts for settleTime.
+const (
+	takeoversMax = 5
+	settleTime   = 4 * time.Second
+)
+
+// recentTakeovers returns 0 once the newest claim has settled.
+func (m *machine) recentTakeovers() int {
+	if m.now-m.claims.takenAt > settleTime {
+		return 0
+	}
+	return m.claims.takeovers
+}
 
 // maybeClaim claims once in each term that this member leads, after a restart, and when the primary is silent. A view
 // with an older term than the feed's is outdated, and a claim would take the role from the new leader's lessor.

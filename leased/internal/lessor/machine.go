@@ -458,5 +458,7 @@ func (m *machine) reached(c *storepb.LeaseChanges) {
 		m.feed.claim, m.feed.claimant = c.Claim, c.ClaimMember
 		m.claims.heard, m.claims.mark, m.claims.outdated = m.now, 0, false
 		m.primacies.next(m.served)
+		m.claims.takeovers = m.recentTakeovers() + 1
+		m.claims.takenAt = m.now
 	}
 }

@@ -43,6 +43,8 @@ type Result struct {
 	Revision int64
 	Term     logid.Term
 	Err      error
+	// Contested is that of leasepb.KeepAliveResults.
+	Contested bool
 }
 
 type listed struct {
@@ -217,7 +219,7 @@ func (m *machine) takeBack() {
 
 // answer answers one request from what the feed shows.
 func (m *machine) answer(q *Request, term logid.Term) {
-	res := Result{Revision: m.feed.revision, Term: term}
+	res := Result{Revision: m.feed.revision, Term: term, Contested: m.recentTakeovers() > takeoversMax}
 	switch q.Kind {
 	case Renew:
 		res.TTLs = make([]int64, len(q.IDs))
