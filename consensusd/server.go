@@ -153,6 +153,11 @@ func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (
 	if err == nil {
 		st.LogShortage, st.WriteStall = s.c.node.Shortages()
 		st.LocalStores = int32(s.c.hub.Progress().Locals)
+		for _, m := range st.Members {
+			if !m.Learner && s.c.transport.Trouble(m.Id) != "" {
+				st.Unreached = append(st.Unreached, m.Id)
+			}
+		}
 	}
 	if err == nil && r.GetWithCertificates() {
 		st.Certificates = trust.Expiries()

@@ -187,7 +187,9 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	}
 	unbound, endStandby := context.WithCancel(ctx)
 	var standby sync.WaitGroup
-	standby.Go(func() { newStandby(g.config, g.deps, g.listeners).RunUnbound(unbound, g.deps.Dialer, g.seeds) })
+	standby.Go(func() {
+		newStandby(g.config, g.deps, g.listeners).RunUnbound(unbound, g.deps.Dialer, g.seeds, g.config.Member == LocalMember)
+	})
 	config := make(chan Config, 1)
 	go func() { config <- g.effectiveConfig(ctx) }() // both this and Select wait for unreachable members
 	id, err := selector.Select(ctx)

@@ -87,7 +87,7 @@ func wireClients(c Config, d Deps, listeners *server.Listeners, b backend, s ser
 
 	checks := &health.Checks{
 		Counters: health.NewCounters(d.Metrics), Directory: b.directory, Edge: edge, Index: b.indexes, Reader: b.reader,
-		AwaitLessor: b.renewer.AwaitPrimary, Configured: c.Member, InMember: c.Member == LocalMember, Overview: s.overview.Recent,
+		AwaitLessor: b.renewer.AwaitPrimary, Configured: c.Member, InMember: c.Member == LocalMember, Overview: s.overview,
 	}
 	s.overview.Read = checks.Read
 	side.ready = func(ctx context.Context) error {

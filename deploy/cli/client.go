@@ -24,6 +24,7 @@ const askMax = 10 * time.Second
 
 // clientFlags are how a tool reaches a cluster. They are named as etcdctl's.
 type clientFlags struct {
+	used      clientv3.Config // by connect
 	endpoints []string
 	tls       transport.TLSInfo
 	user      string
@@ -113,9 +114,10 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 		return nil, err
 	}
 	c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(keepConnectionError))
+	f.used = c
 	client, err := clientv3.New(c)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), explainLogin(c, err))
+		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), explainOutage(c, err))
 	}
 	return client, nil
 }

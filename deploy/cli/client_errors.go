@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -72,32 +73,38 @@ func withRemedy(err error) error {
 	return explainedError{text, err}
 }
 
-// explainLogin is withRemedy for a login. No login succeeds in an outage, so the cause comes from /health, which needs none.
-func explainLogin(c clientv3.Config, err error) error {
-	if c.Username == "" || !migrate.IsUnavailable(err) {
+// explainOutage is withRemedy for a call that an outage may have prevented. The cause comes from /health, which needs no login.
+func explainOutage(c clientv3.Config, err error) error {
+	if !migrate.IsUnavailable(err) {
 		return withRemedy(err)
 	}
+	return cmp.Or(askHealth(c), withRemedy(err))
+}
+
+// askHealth returns the first reason with which /health fails at an endpoint, or nil.
+func askHealth(c clientv3.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), askMax)
 	defer cancel()
-	reasons := make(chan string, len(c.Endpoints))
+	type response struct{ endpoint, Reason string }
+	responses := make(chan response, len(c.Endpoints))
 	for _, endpoint := range c.Endpoints {
 		go func() {
-			var health struct{ Reason string }
+			health := response{endpoint: endpoint}
 			resp, err := getFromEndpoint(ctx, endpoint, "/health", c.TLS)
 			if err == nil {
 				defer resp.Body.Close()
 				_ = json.NewDecoder(io.LimitReader(resp.Body, waitingBytesMax)).Decode(&health) // another body has no reason
 			}
-			reasons <- health.Reason
+			responses <- health
 		}()
 	}
 	for range c.Endpoints {
-		reason := <-reasons
-		if reason != "" {
-			return explainedError{fmt.Sprintf("no login is possible, because the cluster is unhealthy: %q", reason), err}
+		r := <-responses
+		if r.Reason != "" {
+			return fmt.Errorf("%s is unhealthy: %q", r.endpoint, r.Reason)
 		}
 	}
-	return withRemedy(err)
+	return nil
 }
 
 // keepConnectionError keeps the cause of a call that has timed out without a connection. etcd's client would replace

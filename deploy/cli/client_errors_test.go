@@ -108,7 +108,7 @@ func TestLoginInAnOutageReportsTheReasonOfHealth(t *testing.T) {
 		context.DeadlineExceeded:   `unhealthy: "RAFT NO LEADER\x1b"`,
 		rpctypes.ErrGRPCAuthFailed: "check the name and the password",
 	} {
-		err := explainLogin(config, cause)
+		err := explainOutage(config, cause)
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %q, want %q", err, want)
 		}

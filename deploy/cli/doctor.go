@@ -5,12 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/keytext"
 )
 
@@ -94,6 +96,12 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 		return all
 	}
 	now, err := askStatus(ctx, client)
+	if !slices.ContainsFunc(now.GetFindings(), func(f *gatewaypb.Finding) bool { return f.Severity == "page" }) {
+		unhealthy := askHealth(config) // the findings come from only one of the endpoints
+		if unhealthy != nil {
+			all = append(all, finding{Check: "health", Wrong: true, Result: unhealthy.Error(), Remedy: "run `quartet status` with only that endpoint"})
+		}
+	}
 	if err != nil {
 		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "if auth is enabled, authenticate as a user with the root role"})
 	}

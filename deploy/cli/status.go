@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -50,7 +51,7 @@ or what a joining member is waiting for. If auth is enabled, the command require
 				now, err := askStatus(cmd.Context(), client)
 				switch {
 				case err != nil && !watch:
-					return err
+					return errors.Join(err, askHealth(flags.used))
 				case watch && format == "table":
 					fmt.Fprint(cmd.OutOrStdout(), clearScreen)
 				}

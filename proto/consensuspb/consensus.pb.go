@@ -1638,12 +1638,14 @@ type Status struct {
 	SlowestWrite int64 `protobuf:"varint,32,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
 	Certificates map[string]int64 `protobuf:"bytes,33,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Log_shortage continues a sentence about a member whose log is short of space. Only GetStatus sets it and the next two fields.
+	// Log_shortage continues a sentence about a member whose log is short of space. Only GetStatus sets it and the next three fields.
 	LogShortage string `protobuf:"bytes,34,opt,name=log_shortage,json=logShortage,proto3" json:"log_shortage,omitempty"`
 	// Write_stall is why this leader has been unable to commit writes for some seconds.
 	WriteStall string `protobuf:"bytes,35,opt,name=write_stall,json=writeStall,proto3" json:"write_stall,omitempty"`
 	// Local_stores counts the attached stores that take this member for theirs.
-	LocalStores   int32 `protobuf:"varint,36,opt,name=local_stores,json=localStores,proto3" json:"local_stores,omitempty"`
+	LocalStores int32 `protobuf:"varint,36,opt,name=local_stores,json=localStores,proto3" json:"local_stores,omitempty"`
+	// Unreached lists the voters to which this member cannot send.
+	Unreached     []uint64 `protobuf:"varint,37,rep,packed,name=unreached,proto3" json:"unreached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1928,6 +1930,13 @@ func (x *Status) GetLocalStores() int32 {
 		return x.LocalStores
 	}
 	return 0
+}
+
+func (x *Status) GetUnreached() []uint64 {
+	if x != nil {
+		return x.Unreached
+	}
+	return nil
 }
 
 // Member is one row of the membership, which lives in the log and nowhere else.
@@ -2462,7 +2471,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
 	"\x0eObserveRequest\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\x8f\f\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xad\f\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2502,7 +2511,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\flog_shortage\x18\" \x01(\tR\vlogShortage\x12\x1f\n" +
 	"\vwrite_stall\x18# \x01(\tR\n" +
 	"writeStall\x12!\n" +
-	"\flocal_stores\x18$ \x01(\x05R\vlocalStores\x1a8\n" +
+	"\flocal_stores\x18$ \x01(\x05R\vlocalStores\x12\x1c\n" +
+	"\tunreached\x18% \x03(\x04R\tunreached\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +

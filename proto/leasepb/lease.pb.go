@@ -434,7 +434,9 @@ type Status struct {
 	// Store_address is the value of --store, sent with the certificates. Releases up to 0.6.0 send neither this field nor the next.
 	StoreAddress string `protobuf:"bytes,10,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
 	// Duplicated is true if another lessor has recently claimed to be the primary for the same member.
-	Duplicated    bool `protobuf:"varint,11,opt,name=duplicated,proto3" json:"duplicated,omitempty"`
+	Duplicated bool `protobuf:"varint,11,opt,name=duplicated,proto3" json:"duplicated,omitempty"`
+	// Leaderless is true while the lessor does not reach the leader.
+	Leaderless    bool `protobuf:"varint,12,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -546,6 +548,13 @@ func (x *Status) GetDuplicated() bool {
 	return false
 }
 
+func (x *Status) GetLeaderless() bool {
+	if x != nil {
+		return x.Leaderless
+	}
+	return false
+}
+
 var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
@@ -571,7 +580,7 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\fListResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xb7\x03\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xd7\x03\n" +
 	"\x06Status\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aprimary\x18\x02 \x01(\bR\aprimary\x12\x14\n" +
@@ -587,7 +596,10 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	" \x01(\tR\fstoreAddress\x12\x1e\n" +
 	"\n" +
 	"duplicated\x18\v \x01(\bR\n" +
-	"duplicated\x1a?\n" +
+	"duplicated\x12\x1e\n" +
+	"\n" +
+	"leaderless\x18\f \x01(\bR\n" +
+	"leaderless\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xca\x02\n" +

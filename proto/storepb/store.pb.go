@@ -2289,7 +2289,9 @@ type Status struct {
 	// Chain is the chained hash of all commands up to applied. Releases up to 0.5.0 send 0.
 	Chain uint64 `protobuf:"fixed64,38,opt,name=chain,proto3" json:"chain,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
-	Certificates  map[string]int64 `protobuf:"bytes,39,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Certificates map[string]int64 `protobuf:"bytes,39,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Disk_low is true if the free space is near --disk-reserve-bytes. It is sent with the certificates.
+	DiskLow       bool `protobuf:"varint,40,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2595,6 +2597,13 @@ func (x *Status) GetCertificates() map[string]int64 {
 		return x.Certificates
 	}
 	return nil
+}
+
+func (x *Status) GetDiskLow() bool {
+	if x != nil {
+		return x.DiskLow
+	}
+	return false
 }
 
 // Repair is a finished repair of a store.
@@ -3374,7 +3383,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\x91\v\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xac\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3421,7 +3430,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\alineage\x18$ \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12.\n" +
 	"\x06origin\x18% \x01(\v2\x16.quartet.log.v1.OriginR\x06origin\x12\x14\n" +
 	"\x05chain\x18& \x01(\x06R\x05chain\x12N\n" +
-	"\fcertificates\x18' \x03(\v2*.quartet.store.v1.Status.CertificatesEntryR\fcertificates\x1a?\n" +
+	"\fcertificates\x18' \x03(\v2*.quartet.store.v1.Status.CertificatesEntryR\fcertificates\x12\x19\n" +
+	"\bdisk_low\x18( \x01(\bR\adiskLow\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"2\n" +

@@ -12,8 +12,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'Requests of clients fail{{ range printf "group by (subject) (quartet_gatewayd_findings{severity=`page`, cluster=%q, quartet=%q})" $labels.cluster $labels.quartet | query }}; {{ .Labels.subject }}{{ end }}'
-          action: quartet status gives the cause and the remedy.
+          summary: 'Requests of clients fail{{ range printf "topk by (subject) (1, quartet_gatewayd_findings{severity=`page`, cluster=%q, quartet=%q})" $labels.cluster $labels.quartet | query }}; {{ .Labels.subject }} at {{ .Labels.instance }}{{ end }}'
+          action: Run quartet status with that gateway as the endpoint.
       - alert: QuartetDegraded
         # The excluded kinds have their own alerts.
         expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"outage|joining"})
@@ -30,9 +30,10 @@ groups:
           summary: The cluster has no leader and cannot accept writes
           action: Restart the members or consensusd processes that are down. If a majority of the members is permanently lost, run `quartet member recover` on a remaining member.
       - alert: QuartetQuorumLost
-        # The second term finds a cluster whose members have all disappeared from service discovery.
+        # A leader proves a quorum even if learners are down. The last term finds a cluster whose members have all disappeared from service discovery.
         expr: |
           sum by (cluster, quartet) (up{job=~"consensusd|member"}) <= count by (cluster, quartet) (up{job=~"consensusd|member"}) / 2
+            unless on (cluster, quartet) quartet_consensusd_is_leader == 1
             or 0 * group by (cluster, quartet) (max_over_time(up{job=~"consensusd|member"}[1h])) unless on (cluster, quartet) up{job=~"consensusd|member"}
         for: 30s
         labels: {severity: page}
@@ -79,7 +80,8 @@ groups:
           summary: "Gateway {{ $labels.instance }} needs a store for {{ $value | humanizePercentage }} of its serializable reads, which would fail in an outage despite --max-staleness"
           action: Raise --cache-bytes or the gateway's memory budget, and check that --cache-prefixes covers the keys that clients read.
       - alert: QuartetGatewayWithoutQuorum
-        expr: quartet_gatewayd_quorum_healthy == 0
+        # A gateway that has not reached any member yet lacks the metric.
+        expr: quartet_gatewayd_quorum_healthy == 0 or up{job="gatewayd"} == 1 unless on (cluster, quartet, instance) quartet_gatewayd_quorum_healthy
         for: 1m
         labels: {severity: page}
         annotations:

@@ -313,7 +313,10 @@ tests:
     interval: 1m
     input_series:
       - {series: 'up{job="member", instance="a", cluster="well"}', values: '1x130'}
+      - {series: 'up{job="member", instance="learner", cluster="well"}', values: '0x130'}
       - {series: 'up{job="gatewayd", instance="g", cluster="well"}', values: '1x130'}
+      - {series: 'quartet_gatewayd_quorum_healthy{instance="g", cluster="well"}', values: '1x130'}
+      - {series: 'up{job="gatewayd", instance="g"}', values: '1x130'}
       - {series: 'up{job="backup", instance="b", cluster="well"}', values: '1x130'}
       - {series: 'quartet_consensusd_is_leader{cluster="well"}', values: '1x130'}
       - {series: 'quartet_leased_is_primary{cluster="well"}', values: '1x130'}
@@ -334,6 +337,7 @@ tests:
           - {labels: '{alertname="QuartetBackupDown", cluster="gone"}', value: 1}
           - {labels: '{alertname="QuartetQuorumLost", quartet="dead"}', value: 1}
           - {labels: '{alertname="QuartetNoGateway", quartet="dead"}', value: 1}
+          - {labels: '{alertname="QuartetGatewayWithoutQuorum"}', value: 1}
           - {labels: '{alertname="QuartetNoLeader"}', value: 1}
           - {labels: '{alertname="QuartetNoPrimaryLessor"}', value: 1}
       - expr: count(ALERTS{severity="page", quartet="dead"})
@@ -342,9 +346,9 @@ tests:
   - name: findings page although their cause changes, and name the cause of their own cluster
     interval: 30s
     input_series:
-      - {series: 'quartet_gatewayd_findings{severity="page", kind="leader", subject="leader"}', values: '1 stale 1 stale'}
-      - {series: 'quartet_gatewayd_findings{severity="page", kind="quorum", subject="quorum"}', values: '_ 1 stale 1 stale'}
-      - {series: 'quartet_gatewayd_findings{severity="page", kind="alarm", subject="alarm", cluster="b"}', values: '1x4 stale'}
+      - {series: 'quartet_gatewayd_findings{instance="g", severity="page", kind="leader", subject="leader"}', values: '1 stale 1 stale'}
+      - {series: 'quartet_gatewayd_findings{instance="g", severity="page", kind="quorum", subject="quorum"}', values: '_ 1 stale 1 stale'}
+      - {series: 'quartet_gatewayd_findings{instance="g", severity="page", kind="alarm", subject="alarm", cluster="b"}', values: '1x4 stale'}
       - {series: 'quartet_gatewayd_findings{severity="ticket", kind="log", subject="Raft log of m1"}', values: '1x20'}
       - {series: 'quartet_gatewayd_findings{severity="warning", kind="configuration", subject="configuration of m1"}', values: '1x20'}
     alert_rule_test:
@@ -352,9 +356,9 @@ tests:
         alertname: QuartetRequestsFail
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: Requests of clients fail; quorum, action: quartet status gives the cause and the remedy.}
+            exp_annotations: {summary: Requests of clients fail; quorum at g, action: Run quartet status with that gateway as the endpoint.}
           - exp_labels: {severity: page, cluster: b}
-            exp_annotations: {summary: Requests of clients fail; alarm, action: quartet status gives the cause and the remedy.}
+            exp_annotations: {summary: Requests of clients fail; alarm at g, action: Run quartet status with that gateway as the endpoint.}
       - eval_time: 6m
         alertname: QuartetDegraded
         exp_alerts:

@@ -52,6 +52,9 @@ func checkStates(t *testing.T, label string, daemons ...string) {
 				c.checkState(state{daemon, fault, count})
 			}
 		}
+		if daemon == "member" || daemon == "stored" {
+			c.checkState(state{daemon, "nearly full", 1})
+		}
 	}
 }
 
@@ -69,6 +72,8 @@ func (c *watched) checkState(s state) {
 			must(c.t, c.Pause(name))
 		case "full":
 			c.resizeDisk(name, 0)
+		case "nearly full":
+			c.resizeDisk(name, 300<<20)
 		}
 	}
 	c.await(fmt.Sprint(s), func(ctx context.Context) error { return c.reported(ctx, s) })
@@ -80,7 +85,7 @@ func (c *watched) checkState(s state) {
 		switch s.fault {
 		case "frozen":
 			must(c.t, c.Resume(name))
-		case "full":
+		case "full", "nearly full":
 			c.resizeDisk(name, ampleBytes)
 		}
 	}

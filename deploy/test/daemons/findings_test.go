@@ -1,6 +1,7 @@
 package daemons
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -22,7 +23,6 @@ func (g *gateway) findings(t *testing.T) (all []string) {
 func TestFailingGatewayNamesTheCause(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *testCluster) {
 		g := c.gateway(t, pinnedTo("m0"))
-		other := c.gateway(t, pinnedTo("m1"))
 		for calls, want := range map[string]string{
 			"/quartet.consensus.":                   "page quorum",
 			"/quartet.store.":                       "page stores",
@@ -35,9 +35,6 @@ func TestFailingGatewayNamesTheCause(t *testing.T) {
 			got := g.findings(t)
 			if slices.Index(got, want) != 0 || g.passes(t, "/health") {
 				t.Errorf("without %s, /health passes or the findings are %q, want %q first", calls, got, want)
-			}
-			if want == "page quorum" && !slices.Equal(other.findings(t), []string{"ticket gatewayd pinned-m0"}) {
-				t.Errorf("another gateway reports %q", other.findings(t))
 			}
 			g.calls.unblock()
 		}
@@ -66,13 +63,43 @@ func TestProbesDoNotWrite(t *testing.T) {
 func TestLessorsThatDeposeEachOtherPage(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *testCluster) {
 		g := c.gateway(t, nil)
-		c.lessorCalls.block("/quartet.lease.", errBlocked)
+		for _, m := range c.members {
+			m.lessorCalls.block("/quartet.lease.", errBlocked)
+		}
 		time.Sleep(15 * time.Second)
 		got := g.findings(t)
 		if !slices.Equal(got, []string{"page leased (the primary lessor)"}) || g.passes(t, "/health") {
 			t.Errorf("/health passes, or the findings are %q", got)
 		}
-		c.lessorCalls.unblock()
+		for _, m := range c.members {
+			m.lessorCalls.unblock()
+		}
 		eventually(t, "all is green", func() bool { return len(g.findings(t)) == 0 && g.passes(t, "/health") })
+	})
+}
+
+func TestPrimaryLessorWithoutALeaderIsReplacedAndReported(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, nil)
+		time.Sleep(5 * time.Second)
+		primary := c.primaries(t)[0]
+		c.members[primary].lessorCalls.block("/quartet.consensus.", errBlocked)
+		time.Sleep(10 * time.Second)
+		got := g.findings(t)
+		if !slices.Equal(got, []string{fmt.Sprint("ticket member m", primary)}) || !g.passes(t, "/health") {
+			t.Errorf("/health fails, or the findings are %q", got)
+		}
+	})
+}
+
+func TestGatewayThatStartsDuringAnOutageIsAlive(t *testing.T) {
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		c.calls.block("/quartet.consensus.", errBlocked)
+		g := c.startGateway(t, nil)
+		time.AfterFunc(10*time.Second, c.calls.unblock)
+		if !g.passes(t, "/livez") || g.passes(t, "/health") {
+			t.Error("/livez fails, or the probes wait for the end of the outage")
+		}
+		put(t, g.conn(t), "k", "v")
 	})
 }

@@ -73,9 +73,6 @@ func run(t *testing.T, f func(context.Context) error) (stop func()) {
 
 // testCluster has the members m0, m1 and so on. Each test starts the gateways that it needs.
 type testCluster struct {
-	// lessorCalls sees the calls that the lessors make.
-	lessorCalls interceptor
-
 	bubble bool
 	// compact lists one address for the consensusd and the store of each member.
 	compact bool
@@ -98,6 +95,9 @@ type testCluster struct {
 }
 
 type member struct {
+	// lessorCalls carries the calls that the lessor makes.
+	lessorCalls interceptor
+
 	id               uint64
 	conn             grpc.ClientConnInterface
 	lessor           *leased.Leased
@@ -123,7 +123,6 @@ func inBubble(t *testing.T, size int, test func(*testing.T, *testCluster)) {
 func (c *testCluster) start(t *testing.T, size int) *testCluster {
 	c.fabric, c.members = inproc.NewFabric(), make([]*member, size)
 	c.calls.next = c.fabric
-	c.lessorCalls.next = &c.calls
 	var starts []func()
 	for i := range size {
 		starts = append(starts, c.openMember(t, i, false))
@@ -170,7 +169,8 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	}
 	// The lessor runs separately, so that a test can set its clock or stop it.
 	daemons.Services = daemons.Services[:2]
-	m.lessor, err = leased.New(config.Lease, leased.Deps{Dialer: &c.lessorCalls, Clock: c.leaseClock})
+	m.lessorCalls.next = &c.calls
+	m.lessor, err = leased.New(config.Lease, leased.Deps{Dialer: &m.lessorCalls, Clock: c.leaseClock})
 	check(t, err)
 	server, storeServer := c.fabric.Server(address(i)), c.fabric.Server(storeAddress(i))
 	daemons.Services[0].Register(server)

@@ -39,7 +39,13 @@ func (o *operator) checkSignals() {
 	var struck machines
 	var undos []func()
 	degraded := false
-	for range pick(o.r, 1, 1, 2) {
+	faults := pick(o.r, 0, 1, 1, 1, 2, 2)
+	if faults == 0 && len(o.currentMembers()) > 1 {
+		struck = o.shuffled()[:2]
+		undos = append(undos, n.cut("no link to "+struck[1].name, struck[0], func(r route) bool { return struck.has(r.from) && struck.has(r.to) }))
+		degraded = true
+	}
+	for range faults {
 		targets := o.sameDaemons()
 		fault := pick(o.r, n.cutOneWay, n.partition, n.stallDisk, n.fillDisk, n.hangAllCalls)
 		if o.r.IntN(2) == 0 {
@@ -87,7 +93,7 @@ func (w *world) compareSignals(m *machine, degraded, struck bool) {
 			"fails clients, but passes /health":           s.service != nil && s.health == nil,
 			"fails clients, but its status has no page":   s.service != nil && s.status == nil && len(s.pages) == 0,
 			"serves clients, but its status has a page":   s.service == nil && len(s.pages) > 0,
-			"reports nothing about a failed daemon":       degraded && s.status == nil && len(s.pages)+len(s.tickets) == 0,
+			"reports nothing about lost redundancy":       degraded && s.status == nil && len(s.pages)+len(s.tickets) == 0,
 			"has no status because of another's fault":    !struck && s.status != nil,
 			"fails /livez because of another one's fault": !struck && s.live != nil,
 		} {

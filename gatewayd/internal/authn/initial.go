@@ -36,7 +36,7 @@ func (g *Guard) ApplyInitial(ctx context.Context, p InitialPassword, standBy fun
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	standby.Go(func() {
-		standBy(ctx, p.Source+" is set, and no store reports that auth has been enabled; enabling it needs a quorum")
+		standBy(ctx, p.Source+" is set, and no store reports that auth has been enabled; enabling it needs a quorum and a store")
 	})
 	if p.OnlyIfNew {
 		used, err := g.UsedWithoutAuth(ctx)

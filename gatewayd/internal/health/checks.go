@@ -10,9 +10,9 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
+	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
@@ -30,8 +30,7 @@ type Checks struct {
 	// Configured is the value of --member.
 	Configured string
 	InMember   bool
-	// Overview is the Recent method of overview.Server.
-	Overview func(context.Context) *gatewaypb.Cluster
+	Overview   *overview.Server
 }
 
 // Read implements httpapi.Checker.
@@ -104,12 +103,15 @@ func (h *Checks) LacksStores(ctx context.Context) bool {
 
 // Cause implements httpapi.Checker.
 func (h *Checks) Cause(ctx context.Context) string {
-	all := h.Overview(ctx).GetFindings()
+	all := h.Overview.Recent(ctx).GetFindings()
 	if len(all) == 0 || all[0].Severity != "page" {
 		return ""
 	}
 	return "; " + all[0].Subject + ": " + all[0].Detail
 }
+
+// ExpiredCertificate implements httpapi.Checker.
+func (h *Checks) ExpiredCertificate() string { return h.Overview.ExpiredCertificate() }
 
 // stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
 const stallCheckMax = time.Second

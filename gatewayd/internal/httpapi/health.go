@@ -28,6 +28,8 @@ type Checker interface {
 	Cause(context.Context) string
 	// WriteStall returns why the leader commits no writes, or "".
 	WriteStall(context.Context) string
+	// ExpiredCertificate returns a text if the certificate of the client port has expired, or "".
+	ExpiredCertificate() string
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
 	// not be a pending voter, and its store must have all acknowledged writes.
 	CaughtUp(context.Context) error
@@ -181,6 +183,10 @@ func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable 
 	}
 	if serializable {
 		return ""
+	}
+	expired := c.ExpiredCertificate()
+	if expired != "" && !slices.Contains(excluded, "EXPIRED") {
+		return "EXPIRED:" + expired
 	}
 	stall := c.WriteStall(ctx)
 	if stall != "" && !slices.Contains(excluded, "NOWRITES") {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"runtime"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +54,7 @@ var memberFamilies = func() map[string]memberFamily {
 		all[name] = memberFamily{prometheus.NewDesc(name, help, labels, nil), prometheus.GaugeValue}
 	}
 	info(MemberInfo, "1 for each member of the cluster that the gateway knows.", "member_id", "member_name")
-	info(outage, "1 for each separate gateway that reaches no quorum or has stopped reporting within the last 10 minutes, for NATS while it delivers no changes to a gateway, and for a missing primary lessor.", "process", "name")
+	info(outage, "1 for each separate gateway that has stopped reporting within the last 10 minutes, for NATS while it delivers no changes to a gateway, and for a missing primary lessor.", "process", "name")
 	info(finding, "Current findings of quartet status at this gateway.", "severity", "kind", "subject")
 	info(weakerGuard, "1 for each gateway and flag that protects its client port less than at another gateway.", "name", "flag")
 
@@ -131,16 +132,18 @@ func (m Sources) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
+// sendFindings merges the findings with equal labels, because a duplicate series would fail the scrape.
 func (out memberSamples) sendFindings(c *gatewaypb.Cluster) {
-	for _, o := range c.GetOutages() {
-		out.send(outage, 1, o.Process, o.Name)
-	}
 	counts := map[[3]string]float64{}
 	for _, f := range c.GetFindings() {
 		counts[[3]string{f.Severity, f.Kind, f.Subject}]++
 	}
 	for labels, count := range counts {
 		out.send(finding, count, labels[:]...)
+		if labels[1] == "outage" {
+			process, name, _ := strings.Cut(labels[2], " ")
+			out.send(outage, 1, process, name)
+		}
 	}
 }
 

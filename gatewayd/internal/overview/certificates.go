@@ -9,11 +9,24 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // expiryNotice is how long a certificate is reported before it expires, as in the alert QuartetCertificateExpires.
 // It is shorter than the 30 days at which cert-manager renews by default.
 const expiryNotice = 28 * 24 * time.Hour
+
+// ExpiredCertificate returns a text if the certificate of the local client port has expired, and otherwise "".
+func (s *Server) ExpiredCertificate() string {
+	if s.CertFile == "" || trust.Expiries()[s.CertFile] == 0 { // a pipe cannot be read again
+		return ""
+	}
+	chain := trust.ReadCertificates(s.CertFile)
+	if len(chain) == 0 || time.Now().Before(chain[0].NotAfter) {
+		return ""
+	}
+	return "the certificate of the client port has expired, so new connections fail"
+}
 
 // reportCertificates sets c.CertificatesExpire, and warns of each certificate that expires soon. A gateway's warning
 // goes to its member. all has the responses of c.Members.

@@ -97,11 +97,24 @@ func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
 	}
 }
 
+// addLinks reports the running followers that a follower cannot reach. The leader reports its own links.
+func (all *findings) addLinks(c *gatewaypb.Cluster, from *gatewaypb.Member, a answers) {
+	for _, to := range c.Members {
+		unreached := slices.ContainsFunc(a.ordered.GetUnreached(), func(id uint64) bool { return hex(id) == to.Id })
+		if unreached && to.RaftRunning && from.Role == "follower" && to.Role == "follower" {
+			all.add("ticket", "network", "network to "+to.Name, from.Name+" cannot reach it, so an election may fail", "allow connections between all peer URLs")
+		}
+	}
+}
+
 // addSpace reports the writes that a member has stopped, or will stop for lack of space.
 func (all *findings) addSpace(m *gatewaypb.Member, a answers) {
 	const remedy = "check the disks of the Raft logs and their free space, and that each member's store follows its log"
 	all.add("page", "writes", "writes", a.ordered.GetWriteStall(), remedy)
 	all.add("ticket", "log", "Raft log of "+m.Name, a.ordered.GetLogShortage(), remedy)
+	if a.kept.GetDiskLow() {
+		all.add("ticket", "disk", "disk of "+m.Name, "is nearly full, and all writes stop at --disk-reserve-bytes", "compact the history, or free space on the store's disk")
+	}
 	quota := a.kept.GetQuotaBytes()
 	if quota > 0 && m.DataBytes > quota-quota/10 {
 		all.add("ticket", "quota", "quota of "+m.Name, fmt.Sprintf("%d%% is in use", m.DataBytes*100/quota), "compact the history, delete keys, or raise the quota")

@@ -1,14 +1,24 @@
 package overview
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
@@ -18,6 +28,8 @@ func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
 	}{
 		"healthy":            {func(a *answers) { a.kept.DataBytes = 90 }, nil},
 		"near the quota":     {func(a *answers) { a.kept.DataBytes = 91 }, []string{"ticket quota"}},
+		"low disk":           {func(a *answers) { a.kept.DiskLow = true }, []string{"ticket disk"}},
+		"lessor is cut off":  {func(a *answers) { a.lent.Leaderless = true }, []string{"ticket member"}},
 		"short log":          {func(a *answers) { a.ordered.LogShortage = "has no room" }, []string{"ticket log"}},
 		"stalled writes":     {func(a *answers) { a.ordered.WriteStall = "a log is full" }, []string{"page writes"}},
 		"stalled disk":       {func(a *answers) { a.ordered.SlowestWrite = int64(time.Minute) }, []string{"ticket member"}},
@@ -29,7 +41,7 @@ func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
 			a.kept.Alarms = []*storepb.Alarm{{Type: 1}}
 		}, []string{"page alarm", "ticket log"}},
 	} {
-		a := answers{ordered: &consensuspb.Status{}, kept: &storepb.Status{QuotaBytes: 100}, lent: &leasepb.Status{}}
+		a := answers{ordered: &consensuspb.Status{Leader: 1}, kept: &storepb.Status{QuotaBytes: 100}, lent: &leasepb.Status{}}
 		c.change(&a)
 		summary := summarize(cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1, Log: 1}}}}, []answers{a})
 		var found findings
@@ -40,6 +52,28 @@ func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
 		}
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: the findings are %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyAnExpiredLeafCertificatePages(t *testing.T) {
+	s := &Server{CertFile: filepath.Join(t.TempDir(), "server.crt")}
+	trust.Track(transport.TLSInfo{CertFile: s.CertFile})
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	for _, leaf := range []time.Duration{-time.Hour, time.Hour} {
+		var chain []byte
+		for _, left := range []time.Duration{leaf, -leaf} {
+			template := &x509.Certificate{NotAfter: time.Now().Add(left)}
+			der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+			chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+			err = errors.Join(err, os.WriteFile(s.CertFile, chain, 0o600))
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		got := s.ExpiredCertificate()
+		if (got != "") != (leaf < 0) {
+			t.Errorf("with %v left, got %q", leaf, got)
 		}
 	}
 }

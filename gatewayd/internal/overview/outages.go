@@ -18,8 +18,8 @@ const silenceMax = 10 * time.Second
 //
 // The source is the state that each gateway reports to the stores (package fleet). The registrations would not do, because
 // that of a killed gateway expires and leaves no trace. A store keeps a state for 10 minutes, and a gateway that stops
-// says so in its last state. A gateway without a quorum counts only if the cluster has one.
-func outagesOf(states map[string]*storepb.GatewayState, quorum bool) (outages []*gatewaypb.Outage) {
+// says so in its last state.
+func outagesOf(states map[string]*storepb.GatewayState) (outages []*gatewaypb.Outage) {
 	cutOff := make(map[string][]string) // gateways, by the NATS servers from which they receive nothing
 	for _, name := range slices.Sorted(maps.Keys(states)) {
 		state := states[name]
@@ -29,8 +29,6 @@ func outagesOf(states map[string]*storepb.GatewayState, quorum bool) (outages []
 		case age > silenceMax:
 			detail := fmt.Sprintf("has not reported for %v", age.Truncate(time.Second))
 			outages = append(outages, &gatewaypb.Outage{Process: "gatewayd", Name: oneLine(name), Detail: detail})
-		case quorum && state.ServingMs == 0:
-			outages = append(outages, &gatewaypb.Outage{Process: "gatewayd", Name: oneLine(name), Detail: "reaches no quorum"})
 		case state.UnreachableNats != "":
 			cutOff[state.UnreachableNats] = append(cutOff[state.UnreachableNats], oneLine(name))
 		}

@@ -57,6 +57,8 @@ type Server struct {
 	Read func(ctx context.Context, serializable bool) error
 	// RequiresCertificates is true if the local gateway verifies client certificates.
 	RequiresCertificates bool
+	// CertFile is the local gateway's --cert-file.
+	CertFile string
 	// BackupFile is the file in which a backup records its progress, or "".
 	BackupFile string
 	gatewaypb.UnimplementedOverviewServer
@@ -117,7 +119,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
 	summary := summarize(view, all)
-	summary.Outages = outagesOf(reports.States, readErr == nil)
+	summary.Outages = outagesOf(reports.States)
 	var found findings
 	if readErr != nil {
 		found.addFailedReads(summary, all)
@@ -125,12 +127,14 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		detail := "is missing or keeps changing, so keep-alives may fail, and leases and locks no longer expire"
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
 	}
+	found.add("page", "certificate", "certificate", s.ExpiredCertificate(), "replace the file of --cert-file")
 	reportCertificates(summary, all, reports.States)
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)
 	}
 	for i, m := range summary.Members {
 		found.addSpace(m, all[i])
+		found.addLinks(summary, m, all[i])
 		risk := s.peerPortRisk(all[i].ordered)
 		if risk != "" {
 			addWarning(m, risk)
@@ -274,6 +278,10 @@ func trouble(m *consensuspb.Member, a answers) string {
 		return "the disk of the Raft log is stalled"
 	case a.ordered.StoreMissing:
 		return "stored does not follow the member's consensusd; check its --member-consensus"
+	case a.ordered.Leader == 0: // that explains the remaining states
+		return ""
+	case a.lent.Leaderless:
+		return "leased does not reach the leader; check its --consensus"
 	case a.lent.StoreLost:
 		return "leased does not reach the member's store; check its --consensus and --store"
 	case a.ejected:

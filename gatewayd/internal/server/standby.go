@@ -45,17 +45,18 @@ func (s Standby) Run(ctx context.Context, reason string) {
 	}
 }
 
-// RunUnbound serves from the moment when a seed waits for a Raft log until ctx ends.
-func (s Standby) RunUnbound(ctx context.Context, dialer dial.Dialer, seeds []string) {
+// RunUnbound serves from the moment when a seed waits for a Raft log until ctx ends. A gateway outside a member also
+// serves while its seeds are silent, so that its liveness probe passes during their outage.
+func (s Standby) RunUnbound(ctx context.Context, dialer dial.Dialer, seeds []string, inMember bool) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	var reason atomic.Pointer[string]
 	for pause := standbyDelay; clock.Sleep(ctx, pause) == nil; pause = inquireInterval {
 		waits := inquire(ctx, dialer, seeds)
-		if waits == "" && reason.Load() == nil {
+		if inMember && waits == "" && reason.Load() == nil {
 			continue
 		}
-		previous := reason.Swap(new(cmp.Or(waits, "the gateway is not bound to a member yet")))
+		previous := reason.Swap(new(cmp.Or(waits, "the gateway is not bound to a member yet; check that a consensusd runs at "+strings.Join(seeds, " or "))))
 		if previous == nil {
 			serving.Go(func() { s.serve(ctx, func() string { return *reason.Load() }) })
 		}

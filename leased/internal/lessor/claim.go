@@ -139,7 +139,7 @@ func (m *machine) onProbed(member uint64, s *leasepb.Status) {
 	// store, because another lessor would do no better if all stores are slow.
 	c, at := &m.claims, m.feed.at.Index
 	switch {
-	case s.StoreLost:
+	case s.StoreLost || (s.Leaderless && m.view.led): // that primary can neither renew nor expire a lease
 	case s.Index == 0 || logid.Index(s.Index) >= c.mark:
 		c.mark, c.heard, c.confirmed = at, m.now, s.Claim
 	case at == c.probedAt && m.ahead.through.Index > at:

@@ -320,7 +320,7 @@ func (m *machine) status() *leasepb.Status {
 	return &leasepb.Status{
 		MemberId: m.self, Primary: m.primary, Duplicated: m.now < m.claims.duplicatedUntil,
 		Claim: m.feed.claim, ClaimMember: m.feed.claimant, Leases: int64(len(m.leases)),
-		Revision: m.feed.revision, Index: uint64(m.feed.at.Index), StoreLost: !m.feed.attached,
+		Revision: m.feed.revision, Index: uint64(m.feed.at.Index), StoreLost: !m.feed.attached, Leaderless: !m.view.led,
 	}
 }
 
