@@ -168,6 +168,3 @@ func (s *Stored) announce(ctx context.Context, member uint64, t etcdserverpb.Ala
 func hasOldRelease(local *consensuspb.Status) bool {
 	return slices.ContainsFunc(local.Members, func(m *consensuspb.Member) bool { return m.Log != 0 && m.Protocol < version.SelfHeal })
 }
-
-// lowDiskFactor is the multiple of the reserve below which the status warns of the NOSPACE alarm.
-const lowDiskFactor = 3

@@ -38,3 +38,10 @@ func (s *Stored) adaptReserve() {
 	s.log.Warn("the disk is too small for the default of --disk-reserve-bytes; the store uses a smaller reserve", "dir", dir, "reserve", limit)
 	s.config.DiskReserveBytes, s.dir.ReserveBytes = limit, limit
 }
+
+// diskLow reports whether less than 1 GiB, and less than an eighth of the disk, is left above the reserve.
+func (s *Stored) diskLow() bool {
+	const marginMax = 1 << 30
+	free, err := s.freeBytes()
+	return err == nil && free-s.reserveBytes() < min(marginMax, diskspace.ReserveMax(filesys.OrOS(s.deps.FS), s.config.DataDir)/2)
+}

@@ -178,8 +178,7 @@ func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*sto
 	status := s.status()
 	if r.GetWithCertificates() {
 		status.Certificates = trust.Expiries()
-		free, err := s.freeBytes()
-		status.DiskLow = err == nil && free < lowDiskFactor*s.reserveBytes()
+		status.DiskLow = s.diskLow()
 	}
 	return status, nil
 }

@@ -73,7 +73,7 @@ func (c *watched) checkState(s state) {
 		case "full":
 			c.resizeDisk(name, 0)
 		case "nearly full":
-			c.resizeDisk(name, 300<<20)
+			c.resizeDisk(name, 145<<20)
 		}
 	}
 	c.await(fmt.Sprint(s), func(ctx context.Context) error { return c.reported(ctx, s) })
