@@ -140,7 +140,10 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 		return errLarge
 	}
 	result.Body = answer.AppendBody(nil)
-	s.metrics.Ranges.Inc() // a large one is counted by its scan
+	probe := req.CountOnly && len(req.RangeEnd) == 0 && string(req.Key) == "\x00" // a gateway sends it at each scrape
+	if !probe {
+		s.metrics.Ranges.Inc() // a large range is counted by its scan
+	}
 	return nil
 }
 
