@@ -48,7 +48,8 @@ type memory struct {
 		endClosed bool    // streams end as soon as their session is closed
 		stores    map[uint64]*memoryStore
 		paused    map[uint64]bool
-		taken     int // payloads taken
+		unlisted  uint64 // a server that is not in the membership
+		taken     int    // payloads taken
 		// addresses by name; over the network they are known once served.
 		addresses map[string]string
 	}
@@ -323,7 +324,10 @@ func (c *consensusServer) Observe(_ *consensuspb.ObserveRequest, stream consensu
 			// A leader has the committed entries and one of its own. With fewer, the directory detects a rollback.
 			status.Role, status.Last = consensuspb.Status_LEADER, uint64(len(c.m.mu.log)+1)
 		}
-		for id := range c.m.mu.stores {
+		for id := uint64(1); id <= uint64(len(c.m.mu.stores)); id++ {
+			if id == c.m.mu.unlisted {
+				continue
+			}
 			status.Members = append(status.Members, &consensuspb.Member{Id: id, ConsensusAddress: c.m.mu.addresses[consensusAddress(id)], StoreAddress: c.m.mu.addresses[storeAddress(id)]})
 		}
 		paused := c.m.mu.paused[c.id]

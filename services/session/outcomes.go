@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -66,9 +67,14 @@ func (s *Session) outcomeLoop(ctx context.Context) {
 	}
 }
 
-// onView forgets the stores that were left when the leader changes or a relay begins. It drops the session when a later epoch
-// begins, and the caller must then leave its outcome stream.
+// onView adapts the choice of stores to a view. A removed member leaves the search for a lost outcome, because pick
+// counts the members that have been asked. A new leader or relay makes all stores eligible again. A later epoch evicts
+// the session, and the caller must then leave its outcome stream.
 func (r *reader) onView(v cluster.View) (evicted bool) {
+	maps.DeleteFunc(r.lost, func(id, _ uint64) bool {
+		_, listed := v.Member(id)
+		return !listed
+	})
 	if v.Leader != r.leader && v.Leader != 0 {
 		r.leader, r.left = v.Leader, nil
 	}
