@@ -23,21 +23,44 @@ package socket
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net"
+	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"time"
 )
 
-// Dial connects to host:port or unix:path. On Linux a TCP connection breaks when what was
-// sent stays unacknowledged for unacknowledgedMax (RFC 5482); 0 leaves that to the system.
+// slowHandshake is shorter than the first retransmission of a SYN.
+const slowHandshake = 900 * time.Millisecond
+
+// Dial connects to host:port or unix:path. On Linux, a TCP connection breaks if sent data stays unacknowledged for
+// unacknowledgedMax (RFC 5482). The value 0 keeps the system's limit.
+//
+// After a slow handshake, the host must still resolve to the connected address. A repeated SYN can reach another
+// container that has taken over the address.
 func Dial(ctx context.Context, addr string, unacknowledgedMax time.Duration) (net.Conn, error) {
 	network, addr := split(addr)
 	// Callers of one Resolver share a running lookup. A new attempt must not wait for a query that was lost.
 	resolver := &net.Resolver{PreferGo: net.DefaultResolver.PreferGo, Dial: net.DefaultResolver.Dial}
-	dialer := net.Dialer{Resolver: resolver}
+	began := sync.OnceValue(time.Now) // excludes the lookup
+	dialer := net.Dialer{Resolver: resolver, Control: func(string, string, syscall.RawConn) error {
+		began()
+		return nil
+	}}
 	c, err := dialer.DialContext(ctx, network, addr)
 	if err != nil {
 		return nil, err
+	}
+	remote, isTCP := c.RemoteAddr().(*net.TCPAddr)
+	host, _, _ := net.SplitHostPort(addr) // a TCP address is valid here
+	if isTCP && host != "" && net.ParseIP(host) == nil && time.Since(began()) > slowHandshake {
+		ips, err := resolver.LookupIP(ctx, "ip", host)
+		if !slices.ContainsFunc(ips, remote.IP.Equal) {
+			return nil, errors.Join(fmt.Errorf("%s no longer resolves to %s", host, remote.IP), err, c.Close())
+		}
 	}
 	return direct(c, unacknowledgedMax), nil
 }
