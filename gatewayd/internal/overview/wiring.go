@@ -5,13 +5,12 @@ import (
 	"net"
 	"slices"
 
-	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/cluster"
 )
 
 // wiringFindings reports the separate stores and lessors that do not serve the member under which they are listed.
 // Members are compared by name, because the daemons of a replaced member keep its old ID for a moment.
-func wiringFindings(view cluster.View, all []answers) (found []*gatewaypb.Finding) {
+func wiringFindings(view cluster.View, all []answers) (found findings) {
 	for i, m := range view.Members {
 		if m.StoreAddress == m.ConsensusAddress { // a compact member, or one that has not started
 			continue
@@ -19,9 +18,7 @@ func wiringFindings(view cluster.View, all []answers) (found []*gatewaypb.Findin
 		a := all[i]
 		others := slices.DeleteFunc(slices.Clone(view.Members), func(o cluster.Member) bool { return o.Name == m.Name || o.Log == 0 })
 		spread := slices.ContainsFunc(others, func(o cluster.Member) bool { return remoteHost(o.ConsensusAddress) != remoteHost(m.ConsensusAddress) })
-		report := func(detail, remedy string) {
-			found = append(found, &gatewaypb.Finding{Severity: "ticket", Kind: "wiring", Subject: "wiring of " + oneLine(m.Name), Detail: oneLine(detail), Remedy: oneLine(remedy)})
-		}
+		report := func(detail, remedy string) { found.add("ticket", "wiring", "wiring of "+m.Name, detail, oneLine(remedy)) }
 		check := func(daemon, key, flag string, address func(cluster.Member) string, responds bool, serves uint64) {
 			at := address(m)
 			relist := fmt.Sprintf("%s= in --member at the consensusd of %s", key, m.Name)
@@ -33,10 +30,11 @@ func wiringFindings(view cluster.View, all []answers) (found []*gatewaypb.Findin
 				report(fmt.Sprintf("%s does not respond at %s, which is local to one host", daemon, at), "Set "+relist+" to an address that every host can reach.")
 			case served >= 0:
 				report(fmt.Sprintf("the %s at %s takes %s for its member", daemon, at, others[served].Name),
-					fmt.Sprintf("Restart that %s with %s %s. If it belongs to %s, correct %s.", daemon, m.ConsensusAddress, flag, others[served].Name, relist))
+					fmt.Sprintf("Restart that %s with %s %s. If the daemon belongs to %s, correct %s instead.", daemon, m.ConsensusAddress, flag, others[served].Name, relist))
 			}
 		}
-		check("stored", "store", "first in --member-consensus", cluster.Member.GetStoreAddress, a.kept != nil, a.kept.GetMemberId())
+		const safely = ", but only after you have upgraded every consensusd beyond 0.6.0, written a key and waited 10 seconds. Correct one store at a time"
+		check("stored", "store", "first in --member-consensus"+safely, cluster.Member.GetStoreAddress, a.kept != nil, a.kept.GetMemberId())
 		// The call to the lessor of an unreachable leader is relayed, and may end at the next leader.
 		if a.lent == nil || (a.ordered != nil && m.Reachable) {
 			check("leased", "lease", "as --consensus", cluster.Member.GetLeaseAddress, a.lent != nil, a.lent.GetMemberId())

@@ -29,17 +29,12 @@ type claims struct {
 	probedAt logid.Index
 	// confirmed is the last claim under which the primary has responded to a probe.
 	confirmed uint64
-	// certain is true if every successful claim for this member after won must be another lessor's.
-	won             uint64
-	certain         bool
-	duplicatedUntil time.Duration
+	// repeated is true if the last two claims were for this member.
+	repeated bool
 	// takeovers counts the claims that have followed each other within settleTime, the last one at takenAt.
 	takeovers int
 	takenAt   time.Duration
 }
-
-// duplicateShown is how long the status reports a claim of a second lessor for this member.
-const duplicateShown = 5 * time.Second
 
 // The role is contested after more takeovers than a rolling restart causes, until one claim lasts for settleTime.
 const (
@@ -66,9 +61,6 @@ func (m *machine) maybeClaim() {
 		return
 	}
 	own := m.feed.claimant == m.self && m.feed.claim != 0
-	if own && m.claims.certain && m.feed.claim > m.claims.won {
-		m.claims.duplicatedUntil = m.now + duplicateShown
-	}
 	silent := m.now-m.claims.heard > m.cfg.SilenceMax+time.Duration(m.view.rank)*staggerStep
 	if own || silent || (leads && m.view.term > m.claims.term) {
 		m.claim()
@@ -92,7 +84,6 @@ func (m *machine) claim() {
 		body: &logpb.LessorClaim{Member: m.self, Expected: seen},
 		done: func(m *machine, index uint64, err error) {
 			m.claims.underWay = false
-			m.claims.certain = err == nil || (m.claims.certain && errors.Is(err, errs.ErrStaleClaim))
 			// The feed may still have to show it; until then, and after a refusal,
 			// another claim would be in vain.
 			m.claims.notYet = m.now + retryPause
@@ -101,7 +92,6 @@ func (m *machine) claim() {
 				return
 			}
 			m.mine = index
-			m.claims.won = index
 			if leads {
 				m.claims.term = max(m.claims.term, term)
 			}

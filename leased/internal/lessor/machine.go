@@ -318,7 +318,7 @@ func (m *machine) onView(v view) {
 // status is what the lessor says about itself.
 func (m *machine) status() *leasepb.Status {
 	return &leasepb.Status{
-		MemberId: m.self, Primary: m.primary, Duplicated: m.now < m.claims.duplicatedUntil,
+		MemberId: m.self, Primary: m.primary, Duplicated: m.claims.repeated && m.recentTakeovers() > takeoversMax,
 		Claim: m.feed.claim, ClaimMember: m.feed.claimant, Leases: int64(len(m.leases)),
 		Revision: m.feed.revision, Index: uint64(m.feed.at.Index), StoreLost: !m.feed.attached, Leaderless: !m.view.led,
 	}
@@ -455,6 +455,7 @@ func (m *machine) reached(c *storepb.LeaseChanges) {
 	}
 	m.feed.at, m.feed.revision = logid.FromProto(c.At), c.Revision
 	if m.feed.claim != c.Claim {
+		m.claims.repeated = m.feed.claimant == m.self && c.ClaimMember == m.self
 		m.feed.claim, m.feed.claimant = c.Claim, c.ClaimMember
 		m.claims.heard, m.claims.mark, m.claims.outdated = m.now, 0, false
 		m.primacies.next(m.served)
