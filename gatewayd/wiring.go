@@ -245,6 +245,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	s.load.Cache, s.load.MaxStaleness = s.cache, c.StalenessMax > 0
 	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
 	s.overview = &overview.Server{Directory: b.directory, Reports: s.fleet.Read, AuthEnabled: s.auth.Enabled, AwaitLessor: b.renewer.AwaitPrimary}
+	s.overview.Stalled = b.session.Stalled
 	s.overview.CertFile = c.TLS.CertFile
 	s.overview.RequiresCertificates = c.TLS.ClientCertAuth || c.TLS.TrustedCAFile != ""
 	s.overview.BackupFile = c.BackupStatusFile

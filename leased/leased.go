@@ -108,7 +108,7 @@ func (l *Leased) state(ctx context.Context) (revision int64, primary bool) {
 
 // Register adds the services Lessor and Statuses.
 func (l *Leased) Register(r grpc.ServiceRegistrar) {
-	s := &server{lessor: l.lessor, directory: l.directory, store: l.cfg.Store}
+	s := &server{lessor: l.lessor, directory: l.directory, stalled: l.session.Stalled, store: l.cfg.Store}
 	leasepb.RegisterLessorServer(r, s)
 	leasepb.RegisterStatusesServer(r, s)
 }

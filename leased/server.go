@@ -33,7 +33,8 @@ type server struct {
 	leasepb.UnimplementedStatusesServer
 	lessor    *lessor.Lessor
 	directory *cluster.Directory
-	store     string // the address of the local store
+	stalled   func() bool // the Stalled method of the session
+	store     string      // the address of the local store
 }
 
 // relay returns the lessor of the leading member if the caller has asked for a relay, and otherwise nil.
@@ -72,7 +73,7 @@ func (s *server) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
 			for _, mark := range p.traces {
 				trace.Part(mark, "leased", "renew", p.began)
 			}
-			err = stream.Send(&leasepb.KeepAliveResults{Ttls: res.TTLs, Revision: res.Revision, RaftTerm: uint64(res.Term), Contested: res.Contested})
+			err = stream.Send(&leasepb.KeepAliveResults{Ttls: res.TTLs, Revision: res.Revision, RaftTerm: uint64(res.Term), Stalled: res.Contested || s.stalled()})
 		}
 		if err != nil {
 			return toStatus(err)

@@ -67,8 +67,8 @@ func upCommand() *cobra.Command {
 		Use:   "up",
 		Short: "Run a complete cluster on this machine",
 		Long: `Runs a complete cluster in one process. It prints "ready to serve client requests" when a
-linearizable read succeeds and all members vote; it waits at most 30 s for their votes. The data is
-kept in --data-dir, and a later start continues with it. Ctrl-C stops the cluster.
+linearizable read succeeds. Unless auth is enabled, it also waits up to 30 s until all members vote.
+The data is kept in --data-dir, and a later start continues with it. Ctrl-C stops the cluster.
 
 With --split, each daemon and a NATS server run as separate processes. The file processes.tsv in the
 data directory lists the name, PID, address and command line of each process, and logs/ holds their

@@ -129,8 +129,8 @@ type KeepAliveResults struct {
 	// Revision and raft_term are what the renewal was based on.
 	Revision int64  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	RaftTerm uint64 `protobuf:"varint,3,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
-	// Contested is true while lessors keep taking the role from each other, so that no lease expires.
-	Contested     bool `protobuf:"varint,4,opt,name=contested,proto3" json:"contested,omitempty"`
+	// Stalled is true while no lease expires, because lessors keep deposing each other or the primary cannot write.
+	Stalled       bool `protobuf:"varint,4,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,9 +186,9 @@ func (x *KeepAliveResults) GetRaftTerm() uint64 {
 	return 0
 }
 
-func (x *KeepAliveResults) GetContested() bool {
+func (x *KeepAliveResults) GetStalled() bool {
 	if x != nil {
-		return x.Contested
+		return x.Stalled
 	}
 	return false
 }
@@ -433,7 +433,7 @@ type Status struct {
 	Certificates map[string]int64 `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Store_address is the value of --store, sent with the certificates. Releases up to 0.6.0 send neither this field nor the next.
 	StoreAddress string `protobuf:"bytes,10,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
-	// Duplicated is true if another lessor has recently claimed to be the primary for the same member.
+	// Duplicated is true while two lessors of this member keep deposing each other.
 	Duplicated bool `protobuf:"varint,11,opt,name=duplicated,proto3" json:"duplicated,omitempty"`
 	// Leaderless is true while the lessor does not reach the leader.
 	Leaderless    bool `protobuf:"varint,12,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
@@ -565,12 +565,12 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"intervalMs\":\n" +
 	"\x0eKeepAliveBatch\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\x12\x16\n" +
-	"\x06traces\x18\x02 \x03(\fR\x06traces\"}\n" +
+	"\x06traces\x18\x02 \x03(\fR\x06traces\"y\n" +
 	"\x10KeepAliveResults\x12\x12\n" +
 	"\x04ttls\x18\x01 \x03(\x03R\x04ttls\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x1b\n" +
-	"\traft_term\x18\x03 \x01(\x04R\braftTerm\x12\x1c\n" +
-	"\tcontested\x18\x04 \x01(\bR\tcontested\"%\n" +
+	"\traft_term\x18\x03 \x01(\x04R\braftTerm\x12\x18\n" +
+	"\astalled\x18\x04 \x01(\bR\astalled\"%\n" +
 	"\x11TimeToLiveRequest\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"Q\n" +
 	"\x12TimeToLiveResponse\x12!\n" +

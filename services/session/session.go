@@ -59,6 +59,17 @@ func (s *Session) Delay() time.Duration { return time.Duration(s.delay.Load()) }
 // to the recent commit times. It is at most Config.InflightBytesMax. It is 0 if commits are quick.
 func (s *Session) WindowBytes() int { return s.window.windowBytes() }
 
+// stalledAfter exceeds the default timeout of a request.
+const stalledAfter = 10 * time.Second
+
+// Stalled reports whether a command has had no outcome for 10 seconds, even if its caller has given up.
+func (s *Session) Stalled() bool {
+	w := s.window
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.inflight.Len() > 0 && time.Since(w.mu.inflight.At(0).sentAt) > stalledAfter
+}
+
 // Run opens the session and carries proposals until ctx ends; then it waits at
 // most CloseTimeout for the outcomes that are under way, closes the session and
 // returns ctx's error. It is called once.

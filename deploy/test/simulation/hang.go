@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
@@ -13,6 +14,8 @@ import (
 type hang struct {
 	// methods is the prefix of the affected methods.
 	methods string
+	// callers limits the fault to the calls of these machines, unless it is empty.
+	callers machines
 	ended   chan struct{}
 }
 
@@ -33,8 +36,19 @@ func (n *nemesis) hangCalls(m *machine) func() {
 
 func (n *nemesis) hangAllCalls(m *machine) func() { return n.hangMethods(m, "/") }
 
-func (n *nemesis) hangMethods(m *machine, prefix string) func() {
-	h := &hang{methods: prefix, ended: make(chan struct{})}
+// hangOutcomes makes every store hide the results of writes from one gateway or from all lessors. Reads still work.
+func (n *nemesis) hangOutcomes() func() {
+	var stores, lessors machines
+	for _, m := range n.currentMembers() {
+		stores = append(stores, m.store)
+		lessors = append(lessors, m.lessor)
+	}
+	callers := pick(n.r, lessors, machines{pick(n.r, n.currentMembers()...).gateway})
+	return stores.apply(func(m *machine) func() { return n.hangMethods(m, storepb.Store_Outcomes_FullMethodName, callers...) })
+}
+
+func (n *nemesis) hangMethods(m *machine, prefix string, callers ...*machine) func() {
+	h := &hang{methods: prefix, callers: callers, ended: make(chan struct{})}
 	m.hang.Store(h)
 	return n.announce("calls of "+h.methods+"* hang", m, func() {
 		m.hang.CompareAndSwap(h, nil)
@@ -42,10 +56,15 @@ func (n *nemesis) hangMethods(m *machine, prefix string) func() {
 	})
 }
 
-// awaitProgress blocks while the method hangs at the machine, or until the call ends.
+// awaitProgress blocks while the method hangs at the machine for this caller, or until the call ends.
 func (m *machine) awaitProgress(ctx context.Context, method string) {
 	h := m.hang.Load()
 	if h == nil || !strings.HasPrefix(method, h.methods) {
+		return
+	}
+	caller, _ := peer.FromContext(ctx)
+	host, _, _ := strings.Cut(caller.Addr.String(), ":")
+	if len(h.callers) > 0 && !h.callers.has(host) {
 		return
 	}
 	select {

@@ -33,7 +33,7 @@ type signals struct {
 // checkSignals starts lasting faults on any number of members. At each endpoint, /health and the status must then agree with
 // what a client experiences. After the faults, everything must be green.
 //
-// A single method that hangs at every store is no fault here, because only a probe that writes could notice it.
+// Outcomes is the only method that hangs by itself here. No probe of a gateway covers Follow or History.
 func (o *operator) checkSignals() {
 	n := &nemesis{o.world, o.r}
 	var struck machines
@@ -44,6 +44,9 @@ func (o *operator) checkSignals() {
 		struck = o.shuffled()[:2]
 		undos = append(undos, n.cut("no link to "+struck[1].name, struck[0], func(r route) bool { return struck.has(r.from) && struck.has(r.to) }))
 		degraded = true
+	}
+	if o.settings.Split && faults < 2 && o.r.IntN(5) == 0 {
+		undos = append(undos, n.hangOutcomes())
 	}
 	for range faults {
 		targets := o.sameDaemons()
@@ -92,7 +95,7 @@ func (w *world) compareSignals(m *machine, degraded, struck bool) {
 		for wrong, holds := range map[string]bool{
 			"fails clients, but passes /health":           s.service != nil && s.health == nil,
 			"fails clients, but its status has no page":   s.service != nil && s.status == nil && len(s.pages) == 0,
-			"serves clients, but its status has a page":   s.service == nil && len(s.pages) > 0,
+			"serves clients, but its status has a page":   s.service == nil && slices.ContainsFunc(s.pages, w.isFalsePage),
 			"reports nothing about lost redundancy":       degraded && s.status == nil && len(s.pages)+len(s.tickets) == 0,
 			"has no status because of another's fault":    !struck && s.status != nil,
 			"fails /livez because of another one's fault": !struck && s.live != nil,
@@ -106,6 +109,16 @@ func (w *world) compareSignals(m *machine, degraded, struck bool) {
 		}
 		time.Sleep(time.Second)
 	}
+}
+
+// isFalsePage reports whether a page is wrong while clients are served. A lessor without outcomes rightly pages early,
+// because it expires leases only until the window of its session is full.
+func (w *world) isFalsePage(page *gatewaypb.Finding) bool {
+	hidesOutcomes := func(m *machine) bool {
+		h := m.store.hang.Load()
+		return h != nil && slices.Contains(h.callers, m.lessor)
+	}
+	return !slices.ContainsFunc(w.currentMembers(), hidesOutcomes) || page.Subject != "leased (the primary lessor)"
 }
 
 // waitGreen fails unless each endpoint of an intact cluster soon passes /health, and reports no page or ticket.

@@ -116,15 +116,18 @@ func (h *Checks) ExpiredCertificate() string { return h.Overview.ExpiredCertific
 // stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
 const stallCheckMax = time.Second
 
-// WriteStall implements httpapi.Checker.
+// WriteStall implements httpapi.Checker. It prefers the leader's report, which names the cause.
 func (h *Checks) WriteStall(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, stallCheckMax)
 	defer cancel()
+	var status *consensuspb.Status
 	leader, err := h.Directory.Consensus(h.Directory.View().Leader)
-	if err != nil {
-		return ""
+	if err == nil {
+		status, _ = leader.GetStatus(ctx, &consensuspb.GetStatusRequest{}) // a read reveals a failed leader
 	}
-	status, _ := leader.GetStatus(ctx, &consensuspb.GetStatusRequest{}) // a read reveals a failed leader
+	if status.GetWriteStall() == "" && h.Overview.Stalled() {
+		return overview.NoOutcomes
+	}
 	return status.GetWriteStall()
 }
 

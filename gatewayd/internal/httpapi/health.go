@@ -26,7 +26,7 @@ type Checker interface {
 	LacksStores(context.Context) bool
 	// Cause returns a suffix for an error that says why requests fail, or "".
 	Cause(context.Context) string
-	// WriteStall returns why the leader commits no writes, or "".
+	// WriteStall returns why writes do not complete, or "".
 	WriteStall(context.Context) string
 	// ExpiredCertificate returns a text if the certificate of the client port has expired, or "".
 	ExpiredCertificate() string

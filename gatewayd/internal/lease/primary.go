@@ -80,10 +80,10 @@ func (r *Renewer) doubt(ctx context.Context, member uint64, leave context.Cancel
 }
 
 // AwaitPrimary returns when the primary lessor has acknowledged an empty batch of keep-alives. It waits through a
-// failover, and fails immediately if no lessor accepts calls, or if the lessors keep deposing each other.
+// failover, and fails immediately if no lessor accepts calls, or if the primary expires no leases.
 func (r *Renewer) AwaitPrimary(ctx context.Context) error {
 	results, err := atPrimary(ctx, r, 0, renewNothing)
-	if results.GetContested() {
+	if results.GetStalled() {
 		return errNoLessor
 	}
 	return err

@@ -46,6 +46,7 @@ func TestFrozenMemberDoesNotDelayStaleSummary(t *testing.T) {
 		store := &loneStore{}
 		s, request := &Server{Directory: store}, &gatewaypb.GetRequest{AllowStale: true}
 		s.Reports = func(context.Context, bool) (fleet.Reports, error) { return fleet.Reports{}, errDown }
+		s.Stalled = func() bool { return false }
 		s.Read = func(context.Context, bool) error { return errDown }
 		s.AwaitLessor = func(context.Context) error { return errDown }
 		first, _ := s.Get(t.Context(), request)

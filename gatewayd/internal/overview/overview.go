@@ -33,6 +33,8 @@ const (
 	askMax = 2 * time.Second
 	// logWriteMax is the time after which a write to a Raft log counts as stalled.
 	logWriteMax = 5 * time.Second
+	// NoOutcomes describes a stalled session.
+	NoOutcomes = "no store reports the results of this gateway's writes"
 )
 
 // Directory says who the members are and reaches their daemons.
@@ -55,6 +57,8 @@ type Server struct {
 	AwaitLessor func(context.Context) error
 	// Read is the Read method of health.Checks.
 	Read func(ctx context.Context, serializable bool) error
+	// Stalled is the Stalled method of the gateway's session.
+	Stalled func() bool
 	// RequiresCertificates is true if the local gateway verifies client certificates.
 	RequiresCertificates bool
 	// CertFile is the local gateway's --cert-file.
@@ -124,7 +128,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	if readErr != nil {
 		found.addFailedReads(summary, all)
 	} else if lessorErr != nil {
-		detail := "is missing or keeps changing, so keep-alives may fail, and leases and locks no longer expire"
+		detail := "is missing, keeps changing or cannot write, so keep-alives may fail, and leases and locks no longer expire"
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
 	}
 	found.add("page", "certificate", "certificate", s.ExpiredCertificate(), "replace the file of --cert-file")
@@ -139,6 +143,9 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		if risk != "" {
 			addWarning(m, risk)
 		}
+	}
+	if s.Stalled() {
+		found.add("page", "session", "writes", NoOutcomes, "follow the other findings; without any, check this gateway's log and its network, and restart it")
 	}
 	for _, g := range summary.Gateways {
 		g.Load = load.Totals(g.Name, reports.Loads[g.Name])

@@ -43,7 +43,7 @@ type Result struct {
 	Revision int64
 	Term     logid.Term
 	Err      error
-	// Contested is that of leasepb.KeepAliveResults.
+	// Contested is true while lessors keep deposing each other.
 	Contested bool
 }
 
