@@ -99,11 +99,11 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 	if !slices.ContainsFunc(now.GetFindings(), func(f *gatewaypb.Finding) bool { return f.Severity == "page" }) {
 		unhealthy := askHealth(config) // the findings come from only one of the endpoints
 		if unhealthy != nil {
-			all = append(all, finding{Check: "health", Wrong: true, Result: unhealthy.Error(), Remedy: "run `quartet status` with only that endpoint"})
+			all = append(all, finding{Check: "health", Wrong: true, Result: unhealthy.Error(), Remedy: "fix the named cause, or run `quartet status` with only that endpoint"})
 		}
 	}
 	if err != nil {
-		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "if auth is enabled, authenticate as a user with the root role"})
+		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "resolve any failure above; if auth is enabled, authenticate as a user with the root role"})
 	}
 	all = append(all, judgeCluster(now)...)
 	if now.CertificatesExpire != 0 {

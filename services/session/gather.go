@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -205,12 +206,13 @@ func (w *window) maybeLaunchLocked(room int, first bool) bool {
 	return true
 }
 
-// takeOpenLocked is the batch that opens the session, once per stream.
+// takeOpenLocked returns the batch that opens the session, or nil if the current stream does not need it.
 func (w *window) takeOpenLocked() *logpb.Batch {
 	if w.mu.opening || w.mu.stopped || !w.wantsOpenLocked() {
 		return nil
 	}
 	w.mu.opening, w.mu.drained = true, false
+	w.mu.identity.sentAt = cmp.Or(w.mu.identity.sentAt, time.Now())
 	body, err := proto.Marshal(&logpb.SessionOpen{
 		Nonce: w.mu.identity.nonce,
 		Owner: w.config.Owner,

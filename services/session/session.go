@@ -62,11 +62,14 @@ func (s *Session) WindowBytes() int { return s.window.windowBytes() }
 // stalledAfter exceeds the default timeout of a request.
 const stalledAfter = 10 * time.Second
 
-// Stalled reports whether a command has had no outcome for 10 seconds, even if its caller has given up.
+// Stalled reports whether the opening or a command, even an abandoned one, has had no outcome for 10 seconds.
 func (s *Session) Stalled() bool {
 	w := s.window
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.mu.identity.id == 0 && !w.mu.identity.sentAt.IsZero() {
+		return w.wantsOpenLocked() && time.Since(w.mu.identity.sentAt) > stalledAfter
+	}
 	return w.mu.inflight.Len() > 0 && time.Since(w.mu.inflight.At(0).sentAt) > stalledAfter
 }
 

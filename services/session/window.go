@@ -77,8 +77,9 @@ type window struct {
 // identity is which session the numbers in flight belong to.
 type identity struct {
 	// id is 0 until the session is open.
-	id    uint64
-	nonce []byte
+	id     uint64
+	nonce  []byte
+	sentAt time.Time // of the first proposal to open the session
 }
 
 // call is one command and who waits for it.

@@ -59,7 +59,7 @@ func Dial(ctx context.Context, addr string, unacknowledgedMax time.Duration) (ne
 	if isTCP && host != "" && net.ParseIP(host) == nil && time.Since(began()) > slowHandshake {
 		ips, err := resolver.LookupIP(ctx, "ip", host)
 		if !slices.ContainsFunc(ips, remote.IP.Equal) {
-			return nil, errors.Join(fmt.Errorf("%s no longer resolves to %s", host, remote.IP), err, c.Close())
+			return nil, errors.Join(fmt.Errorf("cannot confirm that %s still resolves to %s", host, remote.IP), err, c.Close())
 		}
 	}
 	return direct(c, unacknowledgedMax), nil
