@@ -18,7 +18,9 @@ func wiringFindings(view cluster.View, all []answers) (found findings) {
 		a := all[i]
 		others := slices.DeleteFunc(slices.Clone(view.Members), func(o cluster.Member) bool { return o.Name == m.Name || o.Log == 0 })
 		spread := slices.ContainsFunc(others, func(o cluster.Member) bool { return remoteHost(o.ConsensusAddress) != remoteHost(m.ConsensusAddress) })
-		report := func(detail, remedy string) { found.add("ticket", "wiring", "wiring of "+m.Name, detail, oneLine(remedy)) }
+		report := func(detail, remedy string) {
+			found.add("ticket", "wiring", "wiring of "+m.Name, detail, oneLine(remedy))
+		}
 		check := func(daemon, key, flag string, address func(cluster.Member) string, responds bool, serves uint64) {
 			at := address(m)
 			relist := fmt.Sprintf("%s= in --member at the consensusd of %s", key, m.Name)
