@@ -129,7 +129,7 @@ type KeepAliveResults struct {
 	// Revision and raft_term are what the renewal was based on.
 	Revision int64  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	RaftTerm uint64 `protobuf:"varint,3,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
-	// Stalled is true while no lease expires, because lessors keep deposing each other or the primary cannot write.
+	// Stalled is true while lessors keep deposing each other, or the primary's writes have no outcomes. Leases soon stop expiring.
 	Stalled       bool `protobuf:"varint,4,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -62,7 +62,7 @@ func (s *Session) WindowBytes() int { return s.window.windowBytes() }
 // stalledAfter exceeds the default timeout of a request.
 const stalledAfter = 10 * time.Second
 
-// Stalled reports whether the opening or a command, even an abandoned one, has had no outcome for 10 seconds.
+// Stalled reports whether the session has waited 10 seconds to open, or for an outcome. Abandoned commands count too.
 func (s *Session) Stalled() bool {
 	w := s.window
 	w.mu.Lock()

@@ -80,7 +80,7 @@ func (r *Renewer) doubt(ctx context.Context, member uint64, leave context.Cancel
 }
 
 // AwaitPrimary returns when the primary lessor has acknowledged an empty batch of keep-alives. It waits through a
-// failover, and fails immediately if no lessor accepts calls, or if the primary expires no leases.
+// failover, and fails immediately if no lessor accepts calls, or if the primary reports that it is stalled.
 func (r *Renewer) AwaitPrimary(ctx context.Context) error {
 	results, err := atPrimary(ctx, r, 0, renewNothing)
 	if results.GetStalled() {
