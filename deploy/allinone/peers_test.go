@@ -211,7 +211,9 @@ func issue(t *testing.T, dir, name string, hosts ...string) []string {
 
 func TestFirstStartFlagsAreIgnoredWithData(t *testing.T) {
 	members := newTestMembers(t, 1)
-	bootstrap(members)
+	// On a busy machine, any request can exceed the default thresholds.
+	thresholds := []string{"--warning-apply-duration=1h", "--warning-unary-request-duration=1h"}
+	bootstrap(members, thresholds...)
 	m := members[0]
 	id := m.id()
 	for _, flags := range [][]string{
@@ -221,7 +223,7 @@ func TestFirstStartFlagsAreIgnoredWithData(t *testing.T) {
 		{"--initial-cluster=m1=https://" + m.otherPeer, "--initial-advertise-peer-urls=unix://elsewhere:1"},
 	} {
 		m.stop()
-		m.start(flags...)
+		m.start(slices.Concat(flags, thresholds)...)
 		serve(m)
 		c, name := m.connect(), m.name
 		if flags[0] == "--name=renamed" {

@@ -13,6 +13,11 @@ import (
 
 func isReady(r record) bool { return r.Msg == "ready to serve client requests" }
 
+// isSlowSuccess reports whether r is about a request that succeeded slowly. On a busy machine, that can be any request.
+func isSlowSuccess(r record) bool {
+	return r.Error == "" && (r.Msg == "apply request took too long" || r.Msg == "request stats")
+}
+
 func TestNormalLifecycleNotifiesAndLogsNoWarning(t *testing.T) {
 	cluster := func(t *testing.T, n int) (all [][]string) {
 		for _, flags := range members(t, n, "http") {
@@ -33,7 +38,8 @@ func TestNormalLifecycleNotifiesAndLogsNoWarning(t *testing.T) {
 	})
 }
 
-// runQuietly starts and stops the commands twice. children is the number of processes that they start.
+// runQuietly starts and stops the commands twice, and fails on each warning that is not about a slow, successful request.
+// children is the number of processes that the commands start.
 func runQuietly(t *testing.T, children int, commands ...[]string) {
 	dir := t.TempDir()
 	var logs []string
@@ -59,7 +65,7 @@ func runQuietly(t *testing.T, children int, commands ...[]string) {
 	}
 	for _, path := range append(logs, more...) {
 		for _, r := range records(t, path) {
-			if r.Level != "info" {
+			if r.Level != "info" && !isSlowSuccess(r) {
 				t.Errorf("%s: %s", filepath.Base(path), r.line)
 			}
 		}
