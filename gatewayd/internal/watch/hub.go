@@ -137,7 +137,9 @@ type request struct {
 	create *pb.WatchCreateRequest
 	denied error
 	resume resumption
-	id     int64
+	// arrival is the gateway's revision when the create request arrived.
+	arrival int64
+	id      int64
 }
 
 // New returns a hub that serves nothing before Run. The caller has validated the flags from which cfg comes.
@@ -292,7 +294,7 @@ func (h *Hub) onRequest(r request) {
 			h.loginAt = s.openedAt
 		}
 	case created:
-		h.onCreate(s, r.create, r.denied, r.resume)
+		h.onCreate(s, r.create, r.denied, r.resume, r.arrival)
 	case canceled:
 		h.onCancel(s, r.id)
 	case progressed:

@@ -145,13 +145,15 @@ func (s *stream) receive(h *Hub) {
 // the permission and the search for a note may wait, so they happen here and not under the hub's lock.
 func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 	if create := in.GetCreateRequest(); create != nil {
-		r := request{stream: s, kind: created, create: create}
+		r := request{stream: s, kind: created, create: create, arrival: h.deps.Floor()}
+		h.mu.Lock()
+		r.arrival = max(r.arrival, h.current)
+		h.mu.Unlock()
+		if len(create.Key) == 0 { // an empty key stands for the lowest key
+			create.Key = []byte{0}
+		}
 		if h.deps.Authorize != nil {
-			key := create.Key
-			if len(key) == 0 {
-				key = []byte{0}
-			}
-			r.denied = h.deps.Authorize(s.rpc.Context(), key, create.RangeEnd)
+			r.denied = h.deps.Authorize(s.rpc.Context(), create.Key, create.RangeEnd)
 		}
 		if r.denied == nil {
 			r.resume = s.resume(h, create)

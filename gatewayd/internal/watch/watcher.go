@@ -52,8 +52,8 @@ type watcher struct {
 	// streak rises with each read of the history, and falls when the client does not keep up.
 	streak int
 
-	// retained is true from a gap in the change feed or a hand-over until the watcher is synced again. The watcher is behind
-	// through no fault of its client, so a compaction cancels it only if the store has already purged its events.
+	// retained is true while the watcher is behind because of a gap in the change feed, a hand-over or the check of its
+	// permission. Its client is not at fault, so a compaction cancels it only if the store has already purged its events.
 	retained bool
 
 	// fresh is true until the watcher is synced or a victim for the first time. A watcher that was handed over is not fresh.
@@ -109,9 +109,13 @@ const (
 	invalidWatchID    = -1
 )
 
-// onCreate responds to a create request, and starts the watcher.
-func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume resumption) {
+// onCreate responds to a create request, and starts the watcher. A watcher without a start revision begins at the arrival
+// of its request, because clients such as jetcd write without waiting for the response. A compaction since then moves the start.
+func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume resumption, arrival int64) {
 	revision := max(h.current, h.deps.Floor())
+	if r.StartRevision == 0 {
+		revision = max(arrival, h.compact)
+	}
 	w, reason := h.create(s, r, denied, revision)
 	if reason != "" {
 		h.answer(s, &pb.WatchResponse{Header: h.deps.Header(revision), WatchId: invalidWatchID, Created: true, Canceled: true, CancelReason: reason})
@@ -133,7 +137,7 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume
 	switch {
 	case w.next < h.compact && resume.next == 0:
 		h.cancelCompacted(w)
-	case w.next > w.told:
+	case w.next > max(w.told, h.current):
 		h.becomeSynced(w)
 	case w.told > h.current:
 		h.enter(w, early)
@@ -162,14 +166,10 @@ func (h *Hub) startEarly() {
 	}
 }
 
-// wantOf returns the events that a request asks for. An empty key stands for the lowest key.
+// wantOf returns the events that a request asks for.
 func wantOf(r *pb.WatchCreateRequest) want {
-	key := r.Key
-	if len(key) == 0 {
-		key = []byte{0}
-	}
 	return want{
-		span: kv.SpanOf(key, r.RangeEnd), prev: r.PrevKv, fragment: r.Fragment,
+		span: kv.SpanOf(r.Key, r.RangeEnd), prev: r.PrevKv, fragment: r.Fragment,
 		noPut: slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT), noDelete: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
 	}
 }
@@ -197,6 +197,7 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	w.idField = idField(w.id)
 	if w.next == 0 {
 		w.next, w.progressFrom = revision+1, revision
+		w.retained = true
 	}
 	if w.next == h.compact {
 		w.want.compacted = h.compact
