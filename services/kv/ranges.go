@@ -56,15 +56,14 @@ const (
 	fieldCount = 4
 )
 
-// Range answers a range from a Source, which stands at the asked revision. At
-// most bytesMax bytes of key-values are gathered (0 is no bound); a range that
-// is not in key order, or filtered, gathers all before it cuts.
+// Range evaluates a range on a Source at the requested revision. It collects at most bytesMax bytes of key-values; 0 is
+// no limit. A sorted or filtered range examines all keys first. A keys-only range includes the leases, as in etcd 3.6.
 func Range(src Source, req *etcdserverpb.RangeRequest, bytesMax int) (*Ranged, error) {
 	if err := CheckRange(req); err != nil {
 		return nil, err
 	}
 	lo, hi, single := Bounds(req.Key, req.RangeEnd)
-	r := &Ranged{KeysOnly: req.KeysOnly, NoLease: req.SortTarget != etcdserverpb.RangeRequest_VALUE}
+	r := &Ranged{KeysOnly: req.KeysOnly}
 	switch {
 	case single:
 		it, err := src.Get(lo)

@@ -202,7 +202,7 @@ func TestEachOptionOfARange(t *testing.T) {
 		`sort_target: CREATE limit: 1`:       "c6/6",
 		`sort_target: MOD limit: 1`:          "b7/0",
 		`sort_target: VERSION`:               "c6/6 a5/6 b7/0",
-		`keys_only: true`:                    "a/0 b/0 c/0",
+		`keys_only: true`:                    "a/6 b/0 c/6",
 		`keys_only: true sort_target: VALUE`: "a/6 c/6 b/0",
 	} {
 		check(threeKeys, `range_end: "z" `+options, want)

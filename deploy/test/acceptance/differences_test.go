@@ -18,8 +18,8 @@ var (
 		"RangeStream is new in 3.7"}
 	noHashAtCompactRevision = difference{etcd34,
 		"3.4.23 refuses HashKV at the compact revision"}
-	keysOnlyKeepsLease = difference{etcd34,
-		"since 3.7 a keys_only range not sorted by value is answered from the index, which knows no lease (etcd#21791)"}
+	keysOnlyOmitsLease = difference{[]harness.Kind{harness.Etcd37},
+		"3.7 omits the lease from a keys_only range that is not sorted by value, which is a regression (etcd#22209)"}
 	unknownSortPanics = difference{etcd34,
 		"an unknown sort order is taken for none, an unknown sort target ends the process"}
 	deleteAtCompactRevisionLost = difference{etcd34,

@@ -39,10 +39,10 @@ func TestRange(t *testing.T) {
 		sorted := func(o pb.RangeRequest_SortOrder, by pb.RangeRequest_SortTarget) *pb.RangeRequest {
 			return with(func(r *pb.RangeRequest) { r.SortOrder, r.SortTarget = o, by })
 		}
-		keysOnly := "+9 [a=(+1,+6,v3) b=(+2,+2,v1) c=(+3,+3,v1) e=(+9,+9,v1)] count 4"
+		keysOnly := "+9 [a=(+1,+6,v3) b=(+2,+2,v1) c=(+3,+3,v1) e=(+9,+9,v1,lease)] count 4"
 		keysOnlyByValue := "+9 [b=(+2,+2,v1) c=(+3,+3,v1) a=(+1,+6,v3) e=(+9,+9,v1,lease)] count 4"
-		if tg.has(keysOnlyKeepsLease) {
-			keysOnly = "+9 [a=(+1,+6,v3) b=(+2,+2,v1) c=(+3,+3,v1) e=(+9,+9,v1,lease)] count 4"
+		if tg.has(keysOnlyOmitsLease) {
+			keysOnly = "+9 [a=(+1,+6,v3) b=(+2,+2,v1) c=(+3,+3,v1) e=(+9,+9,v1)] count 4"
 		}
 		all := fmt.Sprintf("+9 [%s %s %s %s] count 4", a, b, c, e)
 		tests := []struct {

@@ -115,7 +115,7 @@ func (c *chunker) run(r *etcdserverpb.RangeRequest) error {
 	if single || r.CountOnly || !kv.InKeyOrder(r) {
 		return c.gathered(r)
 	}
-	c.shape = kv.Ranged{KeysOnly: r.KeysOnly, NoLease: true}
+	c.shape = kv.Ranged{KeysOnly: r.KeysOnly}
 	return c.streamed(lo, hi, r.Limit)
 }
 
