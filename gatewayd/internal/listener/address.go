@@ -60,3 +60,9 @@ func Forward(ctx context.Context) context.Context {
 	md.Set(forwardedKey, ClientAddress(ctx))
 	return metadata.NewOutgoingContext(ctx, md)
 }
+
+// Proxied reports whether the call ctx has passed an HTTP proxy. Go's reverse proxy fails the requests that meet a GOAWAY,
+// and hides the end of a stream until the client sends again.
+func Proxied(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, "x-forwarded-for")) > 0
+}

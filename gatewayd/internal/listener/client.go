@@ -91,12 +91,11 @@ func Draining(ctx context.Context) context.Context {
 	return context.Background()
 }
 
-// SendAway asks the client that a call came from to make its next calls on another
-// connection. Calls under way go on. A connection that is younger than again is left
-// alone: its client has come back, having nowhere else to go.
+// SendAway asks the client of the call ctx to make its next calls on another connection. Calls in flight continue. It skips a
+// proxy. It also skips a connection that is younger than again, because that client has probably found no other gateway.
 func SendAway(ctx context.Context, again time.Duration) {
 	c := infoOf(ctx).client
-	if c != nil {
+	if c != nil && !Proxied(ctx) {
 		c.sendAway(again)
 	}
 }

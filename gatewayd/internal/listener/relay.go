@@ -69,7 +69,9 @@ func (p *Port) Relay(s *http.Server) {
 	})
 }
 
+// rewrite addresses a call to the gRPC server, with the client's own headers and body.
 func rewrite(r *httputil.ProxyRequest) {
+	r.Out.Header = r.In.Header // ReverseProxy has removed the headers of an earlier proxy
 	r.Out.URL.Scheme, r.Out.URL.Host = "https", r.In.Host
 	if r.Out.Body != nil {
 		// ReverseProxy substitutes a body whose Close does not interrupt a Read. A stream that the

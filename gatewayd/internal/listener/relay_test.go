@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/reflection"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
@@ -143,6 +144,20 @@ func TestRelayedStreamIsBidirectional(t *testing.T) {
 	// The server ends the stream while the client's side is still open.
 	if err := exchange(&reflectionpb.ServerReflectionRequest{}); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("an empty request: %v", err)
+	}
+}
+
+func TestRelayKeepsTheHeadersOfAProxy(t *testing.T) {
+	calls := make(chan context.Context, 1)
+	f := newRelayFixture(t, true, func(ctx context.Context) { calls <- ctx })
+	f.ctx = metadata.AppendToOutgoingContext(f.ctx, "x-forwarded-for", "client")
+	err := f.check("")
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := metadata.ValueFromIncomingContext(<-calls, "x-forwarded-for")
+	if len(got) != 1 || got[0] != "client" {
+		t.Errorf("the gRPC server got %q", got)
 	}
 }
 

@@ -49,11 +49,11 @@ func newGRPCServer(c Config, options ...grpc.ServerOption) *grpc.Server {
 	)...)
 }
 
-// beginCall sees the headers of each call. It exempts all clients but clientv3 from the age limit. etcd sends no GOAWAY
+// beginCall sees the headers of each call. The age limit applies only to clientv3 without a proxy. etcd sends no GOAWAY
 // while it runs, and some clients, such as RabbitMQ's, drop all their calls when they receive one.
 func (c *Config) beginCall(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if c.ConnectionAgeMax > 0 {
-		listener.NoteCall(ctx, rpc.Resumes(ctx))
+		listener.NoteCall(ctx, rpc.Resumes(ctx) && !listener.Proxied(ctx))
 	}
 	return flow.BeginCall(ctx, info)
 }

@@ -66,6 +66,7 @@ func (h *Hub) Shed(ctx context.Context, q *shed.Quota) (moved int) {
 //   - A watcher would be canceled or repeat an event.
 //   - The client must log in, and no client has shown by its login that another gateway reaches a quorum.
 //   - The stream requires a leader. It ends with etcd's error.
+//   - The stream passes a proxy, which may hide the end, so that the watchers would stay silent after the outage.
 func (h *Hub) Release(ctx context.Context, cutOff time.Duration) {
 	q := shed.Unlimited()
 	_ = h.update(ctx, func() { // a hub that has stopped has ended the streams
@@ -73,7 +74,7 @@ func (h *Hub) Release(ctx context.Context, cutOff time.Duration) {
 		h.examineStreams(func(s *stream) {
 			call := s.rpc.Context()
 			if now-s.openedAt < settledAfter || rpc.RequiresLeader(call) || s.logsIn && now-h.loginAt > cutOff ||
-				h.resumesCompacted(s) || h.mayRepeat(s) || !h.mayReopen(s) {
+				h.resumesCompacted(s) || h.mayRepeat(s) || !h.mayReopen(s) || listener.Proxied(call) {
 				return
 			}
 			if q.Take(call, s.load()) {
