@@ -107,7 +107,22 @@ func TestCompleteBodyIsNotCounted(t *testing.T) {
 	io.CopyN(io.Discard, body, mib-1)
 	partial := c.held.Load()
 	io.Copy(io.Discard, body)
-	if partial < mib || partial > 2*mib || c.held.Load() != 0 {
+	if partial != mib-1 || c.held.Load() != 0 {
 		t.Errorf("the body counts %d bytes before its end, and %d after it", partial, c.held.Load())
+	}
+}
+
+func TestUploadsThatFitTheLimitStayConnected(t *testing.T) {
+	const clients = 60
+	u := newUnfinished(clients * mib)
+	text := make([]byte, mib+intakeAllowanceBytes)
+	for i := 1; i <= clients+1; i++ {
+		server, _ := net.Pipe()
+		c := &intake{Conn: server, limit: u}
+		body := &Body{ReadCloser: io.NopCloser(bytes.NewReader(text)), intake: c, bytesMax: 2 * mib}
+		io.CopyN(io.Discard, body, int64(len(text)))
+		if len(u.holders) != min(i, clients) {
+			t.Fatalf("%d of %d uploads are connected, with room for %d", len(u.holders), i, clients)
+		}
 	}
 }
