@@ -6,10 +6,12 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
@@ -93,6 +95,36 @@ func TestGapBeyondTheRingKeepsUnchangedKeysCached(t *testing.T) {
 		value, _ = get("k")
 		if value != "new" {
 			t.Errorf("the changed key has the value %q", value)
+		}
+	})
+}
+
+func TestGatewaysThatStartTogetherSpreadWithTheirFeeds(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		gateways := []*gateway{c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1"))}
+		choose := make(chan struct{})
+		for i := range 7 {
+			g := c.startGateway(t, func(c *gatewayd.Config) { c.Name = fmt.Sprint("added", i) })
+			g.calls.observe(func(m any) {
+				_, proposes := m.(*consensuspb.ProposeRequest)
+				if proposes { // no gateway registers before all have chosen
+					<-choose
+				}
+			})
+			gateways = append(gateways, g)
+		}
+		time.Sleep(500 * time.Millisecond)
+		close(choose)
+		time.Sleep(15 * time.Second)
+		bound, feeds := map[uint64]int{}, map[string]int{}
+		for _, g := range gateways {
+			bound[boundMember(t, g.client(t))]++
+			feeds[strings.Join(g.followedStores(), ",")]++
+		}
+		for i, m := range c.members {
+			if bound[m.id] != 3 || feeds[storeAddress(i)] != 3 {
+				t.Errorf("member %d has %d gateways and %d change feeds, want 3", i, bound[m.id], feeds[storeAddress(i)])
+			}
 		}
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/services/receive"
 )
 
-// returnInterval is how often a gateway that follows another member's store considers its local store.
+// returnInterval is how often a gateway that follows a remote store considers a change.
 const returnInterval = 2 * time.Second
 
 // Stores opens long-running requests at a store and fails over to the other stores. It is safe for concurrent use.
@@ -60,37 +60,37 @@ func (s *Stores) follow(ctx context.Context, r *storepb.FollowRequest) (bus.Feed
 			return nil, ctx.Err()
 		}
 	}
-	return cluster.Ask(ctx, s.directory, cluster.Request{Prefer: s.member(), Stream: true},
-		func(ctx context.Context, member uint64) (bus.Feed, error) { return s.followOne(ctx, member, r) })
+	bound := s.member()
+	return cluster.Ask(ctx, s.directory, cluster.Request{Prefer: bound, Stream: true},
+		func(ctx context.Context, member uint64) (bus.Feed, error) { return s.followOne(ctx, member, bound, r) })
 }
 
-// followOne opens the change feed of one store and waits for the first batch, which shows that the store can serve
-// it. The stream ends with ctx, or when the directory prefers another store.
-func (s *Stores) followOne(ctx context.Context, member uint64, r *storepb.FollowRequest) (bus.Feed, error) {
+// followOne opens the change feed of member's store, for a gateway whose own member is bound. It waits for the first batch,
+// which shows that the store can serve the feed. The stream ends with ctx, or when the gateway prefers another store.
+func (s *Stores) followOne(ctx context.Context, member, bound uint64, r *storepb.FollowRequest) (bus.Feed, error) {
 	client, err := s.directory.StoreBulk(member)
 	if err != nil {
 		return nil, err
 	}
-	ctx, leave := s.directory.AtStore(ctx, member, s.member())
+	ctx, leave := s.directory.AtStore(ctx, member, bound)
 	feed := &peekedStream{}
 	feed.stream, err = client.Follow(ctx, r)
 	if err == nil {
 		feed.first, err = feed.stream.Recv()
 	}
 	// A stream with a position fills a gap and then ends. Any other stream stays open.
-	local := s.directory.View().Local
-	if err == nil && r.After.GetIndex() == 0 && local != 0 && local != member {
-		go s.leaveForLocal(ctx, leave)
+	if err == nil && r.After.GetIndex() == 0 && s.directory.View().Local != member {
+		go s.leaveForPreferred(ctx, bound, leave)
 	}
 	return feed, err
 }
 
-// leaveForLocal ends the feed of another member's store once the local store is the first choice again. One slow
-// response at the start would otherwise send every later batch across the network. It returns when ctx ends.
-func (s *Stores) leaveForLocal(ctx context.Context, leave context.CancelFunc) {
+// leaveForPreferred ends the feed of a remote store once the gateway has rebound, or its local store is the first choice again.
+// The choice at the start would otherwise decide which store sends every later batch. It returns when ctx ends.
+func (s *Stores) leaveForPreferred(ctx context.Context, bound uint64, leave context.CancelFunc) {
 	defer leave()
-	for clock.Sleep(ctx, returnInterval) == nil {
-		if v := s.directory.View(); s.directory.Penalties().First(v, cluster.Stored, s.member()) == v.Local {
+	for clock.Sleep(ctx, clock.UntilNext(returnInterval)) == nil {
+		if v := s.directory.View(); s.member() != bound || s.directory.Penalties().First(v, cluster.Stored, bound) == v.Local {
 			return
 		}
 	}

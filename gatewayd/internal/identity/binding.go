@@ -54,7 +54,7 @@ func (b *Binding) Row() *logpb.Gateway {
 }
 
 // Run rebinds the gateway when its member is removed, when the configured member is a voter again, or when a voter
-// has no gateway. It returns ctx's error when ctx ends.
+// has too few gateways. It returns ctx's error when ctx ends.
 func (b *Binding) Run(ctx context.Context) error {
 	directory := b.selector.Directory
 	for {
@@ -90,7 +90,7 @@ func (b *Binding) mustRebind(view cluster.View) bool {
 	return err == nil && id != current.Id && !wanted.Learner
 }
 
-// Offer lets a gateway without a configured member look for a voter that has no gateway. A busy Binding ignores the offer.
+// Offer lets a gateway without a configured member look for a voter with fewer gateways. A busy Binding ignores the offer.
 func (b *Binding) Offer(registered []*logpb.Gateway) {
 	if b.selector.Gateway.Member == "" {
 		select {
@@ -100,12 +100,12 @@ func (b *Binding) Offer(registered []*logpb.Gateway) {
 	}
 }
 
-// rebalance binds to a voter without a gateway if Neglected assigns one to this gateway.
+// rebalance binds to the voter that Neglected assigns to this gateway, if there is one.
 func (b *Binding) rebalance(registered []*logpb.Gateway) {
 	id := b.edge.Identity()
 	to := Neglected(b.selector.Directory.View(), registered, b.selector.Gateway.Name)
 	if to != 0 && to != id.MemberID {
-		b.selector.Log.Info("binding to a member that has no gateway", "member", fmt.Sprintf("%x", to))
+		b.selector.Log.Info("binding to a member that has fewer gateways", "member", fmt.Sprintf("%x", to))
 		id.MemberID = to
 		b.bind(id)
 	}

@@ -22,56 +22,57 @@ func Choose(v cluster.View, gateways []*logpb.Gateway, name, wanted string) (uin
 	if wanted != "" {
 		return find(v, wanted)
 	}
-	bound := make(map[uint64]int)
-	for _, g := range gateways {
-		if g.Name != name {
-			bound[g.Member]++
-		}
-	}
+	// A gateway would make an unreachable member look healthy to endpoint checks.
 	anyReachable := slices.ContainsFunc(v.Members, func(m cluster.Member) bool { return m.Reachable && !m.Learner })
-	var least []uint64
-	for _, m := range v.Members {
-		switch {
-		case m.Learner: // serves little, or has not started
-		case anyReachable && !m.Reachable: // a gateway would make the member look healthy to endpoint checks
-		case len(least) == 0 || bound[m.Id] < bound[least[0]]:
-			least = []uint64{m.Id}
-		case bound[m.Id] == bound[least[0]]:
-			least = append(least, m.Id)
-		}
-	}
+	least := leastBound(v, countOthers(gateways, name), anyReachable)
 	if len(least) == 0 {
 		return 0, fmt.Errorf("the cluster has no voters yet")
 	}
 	return least[ordinal(name)%uint64(len(least))], nil
 }
 
-// Neglected returns the voter that the named gateway should rebind to, or 0. Gateways that start together choose
-// without knowing each other, and gateways and members come and go. Among the gateways of one member, the pinned
-// gateways stay; if none is pinned, the first stays. The remaining gateways take the reachable voters without a
-// gateway, in order. The list is sorted by name, so gateways that see the same list get different voters. Fallback
-// gateways do not count, because member lists omit them.
+// countOthers returns the number of each member's gateways, without the named gateway.
+func countOthers(gateways []*logpb.Gateway, name string) map[uint64]int {
+	bound := make(map[uint64]int)
+	for _, g := range gateways {
+		if g.Name != name {
+			bound[g.Member]++
+		}
+	}
+	return bound
+}
+
+// leastBound returns the voters with the fewest gateways.
+func leastBound(v cluster.View, bound map[uint64]int, onlyReachable bool) (least []uint64) {
+	for _, m := range v.Members {
+		switch {
+		case m.Learner, onlyReachable && !m.Reachable:
+		case len(least) == 0 || bound[m.Id] < bound[least[0]]:
+			least = []uint64{m.Id}
+		case bound[m.Id] == bound[least[0]]:
+			least = append(least, m.Id)
+		}
+	}
+	return least
+}
+
+// Neglected returns the voter that the named gateway should rebind to, or 0. Gateways that start together choose without
+// knowing each other. So each unpinned gateway in turn moves to the reachable voter with the fewest gateways, if its own member
+// has at least two more. All gateways compute the same moves from the same sorted list. Fallback gateways do not count,
+// because member lists omit them.
 func Neglected(v cluster.View, gateways []*logpb.Gateway, name string) uint64 {
 	gateways = slices.DeleteFunc(slices.Clone(gateways), (*logpb.Gateway).GetFallback)
-	covered := make(map[uint64]bool)
-	for _, g := range gateways {
-		covered[g.Member] = covered[g.Member] || g.Pinned
-	}
-	var movable []string
-	for _, g := range gateways {
-		if covered[g.Member] && !g.Pinned {
-			movable = append(movable, g.Name)
-		}
-		covered[g.Member] = true
-	}
-	for _, m := range v.Members {
-		if m.Learner || !m.Reachable || covered[m.Id] || len(movable) == 0 {
+	bound := countOthers(gateways, "")
+	for _, g := range slices.Backward(gateways) {
+		least := leastBound(v, bound, true)
+		if g.Pinned || len(least) == 0 || bound[g.Member] <= bound[least[0]]+1 {
 			continue
 		}
-		if movable[0] == name {
-			return m.Id
+		if g.Name == name {
+			return least[0]
 		}
-		movable = movable[1:]
+		bound[g.Member]--
+		bound[least[0]]++
 	}
 	return 0
 }

@@ -2,6 +2,9 @@ package identity_test
 
 import (
 	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
@@ -97,5 +100,56 @@ func TestDeadMemberGetsNoGateway(t *testing.T) {
 	three.Members[1].Reachable = false
 	if to := identity.Neglected(three, []*logpb.Gateway{{Name: "a", Member: 0xa0}, {Name: "b", Member: 0xa0}}, "b"); to != 0xa2 {
 		t.Errorf("turns to %x", to)
+	}
+}
+
+// rebindAll lets the gateways act on the same list, except those that are stuck. It returns the number of moves.
+func rebindAll(v cluster.View, all []*logpb.Gateway, stuck map[string]bool) int {
+	moves := map[*logpb.Gateway]uint64{}
+	for _, g := range all {
+		to := identity.Neglected(v, all, g.Name)
+		if to != 0 && !stuck[g.Name] {
+			moves[g] = to
+		}
+	}
+	for g, to := range moves {
+		g.Member = to
+	}
+	return len(moves)
+}
+
+// A gateway of an older release, or a killed one, is in the list but does not move.
+func TestRebindingEndsWithAnEvenSpread(t *testing.T) {
+	for seed := range uint64(3000) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		v := view(make([]string, 2+r.IntN(6))...)
+		var all []*logpb.Gateway
+		stuck := map[string]bool{}
+		crowded := 1 + r.IntN(len(v.Members))
+		for i := range r.IntN(25) {
+			g := &logpb.Gateway{Name: fmt.Sprint(i), Member: v.Members[r.IntN(crowded)].Id, Pinned: r.IntN(5) == 0}
+			stuck[g.Name] = r.IntN(3) == 0
+			all = append(all, g)
+		}
+		for round := 0; rebindAll(v, all, stuck) > 0; round++ {
+			if round == len(all) {
+				t.Fatalf("seed %d: the gateways keep moving", seed)
+			}
+		}
+		rebindAll(v, all, nil)
+		bound := make([]int, len(v.Members))
+		for _, g := range all {
+			bound[g.Member-v.Members[0].Id]++
+		}
+		for _, g := range all {
+			if !g.Pinned && bound[g.Member-v.Members[0].Id] > slices.Min(bound)+1 {
+				t.Fatalf("seed %d: the members have %v gateways", seed, bound)
+			}
+		}
+		v.Members[0].Reachable = false
+		moves := rebindAll(v, all, nil)
+		if moves > 0 {
+			t.Fatalf("seed %d: the failure of a member moved %d gateways", seed, moves)
+		}
 	}
 }

@@ -11,8 +11,8 @@
 //
 //   - The gateway's member is removed.
 //   - The configured member is a voter again.
-//   - No member is configured, the gateway shares its member with another gateway, and a reachable voter has no
-//     gateway. Binding checks for this case in each round of package fleet.
+//   - No member is configured, and the gateway's member has at least two gateways more than a reachable
+//     voter. Binding checks for this case in each round of package fleet.
 //
 // # Registration
 //
