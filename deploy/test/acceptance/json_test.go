@@ -32,6 +32,8 @@ var (
 	identity     = regexp.MustCompile(`"(cluster_id|member_id|raft_term)":"[0-9]+",?`)
 	revisions    = regexp.MustCompile(`"((?:create_|mod_)?revision)":"([0-9]+)"`)
 	encodedKey   = regexp.MustCompile(`"(key|range_end)":"([^"]*)"`)
+	// oldErrorFields are the fields that TestJSONErrorsHaveTheFieldsOfEtcd34 checks.
+	oldErrorFields = regexp.MustCompile(`,"(error|grpc_code|http_code|http_status)":([0-9]+|"(\\.|[^"\\])*")`)
 )
 
 // fill replaces <name> by the key of that name, in base64.
@@ -97,7 +99,7 @@ func (w *web) showJSON(text []byte) string {
 	if json.Compact(&compact, text) != nil {
 		return strings.TrimSpace(string(text))
 	}
-	s := compact.String()
+	s := oldErrorFields.ReplaceAllString(compact.String(), "")
 	if strings.Contains(s, `"header":{"`) && len(identity.FindAllString(s, -1)) < 3 {
 		w.t.Errorf("an incomplete header in %s", s)
 	}
@@ -155,6 +157,28 @@ func TestJSON(t *testing.T) {
 		}
 		if got := w.answer("/v3/kv/range"); got != `501 {"code":12,"message":"Method Not Allowed"}` {
 			t.Errorf("GET: %s", got)
+		}
+	})
+}
+
+// Patroni up to 4.1.0 recognizes an expired token or a missing lease only by these fields.
+func TestJSONErrorsHaveTheFieldsOfEtcd34(t *testing.T) {
+	onEach(t, func(t *testing.T, tg *target) {
+		if tg.Kind() == harness.Etcd37 {
+			t.Skip("etcd 3.6 has dropped the fields (etcd#21100)")
+		}
+		w := newWeb(t, tg)
+		out, err := w.curl("/v3/kv/put", "--data", "{}").Output()
+		if err != nil || !strings.Contains(string(out), `"error":"etcdserver: key is not provided"`) {
+			t.Errorf("a unary call: %s, %v", out, err)
+		}
+		oversized := w.curl("/v3/watch", "--data", "@-")
+		oversized.Stdin = strings.NewReader(`{"create_request":{"key":"` + strings.Repeat("a", 3<<20) + `"}}`)
+		out, err = oversized.Output()
+		for _, want := range []string{`{"error":{`, `"grpc_code":8`, `"http_code":429`, `"http_status":"Too Many Requests"`} {
+			if !strings.Contains(string(out), want) {
+				t.Errorf("the error of a stream lacks %s: %s, %v", want, out, err)
+			}
 		}
 	})
 }

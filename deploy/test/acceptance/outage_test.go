@@ -185,5 +185,6 @@ func postKey(ctx context.Context, url string) error {
 	if err != nil {
 		return err
 	}
+	body = oldErrorFields.ReplaceAll(body, nil)
 	return fmt.Errorf("%d %s", response.StatusCode, strings.Join(strings.Fields(string(body)), ""))
 }
