@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"context"
-	"math"
 	"slices"
 	"sync"
 	"time"
@@ -21,53 +20,64 @@ const (
 	retentionPoll = 100 * time.Millisecond
 )
 
-// Retention delays a purge while gateways read events that the change feed has omitted, or that watchers have missed while
-// they moved to another gateway. etcd gives an up-to-date watcher its events before it applies the next command, so a
-// compaction must not take them away. The zero value delays nothing. It is safe for concurrent use.
+// Retention delays a purge while gateways read events that the change feed has not delivered, or that watchers have missed
+// while they moved to another gateway. etcd gives an up-to-date watcher its events before it applies the next command, so a
+// compaction must not take them away. Events after the compact revision do not delay its purge. The zero value delays
+// nothing. It is safe for concurrent use.
 type Retention struct {
-	mu        sync.Mutex
-	through   int64 // the last revision whose events were omitted
-	readers   int
-	idleAt    time.Time
-	handovers []handover // oldest first
+	mu       sync.Mutex
+	through  int64   // the argument of the last call of Begin
+	reads    []int64 // the first revision of each read in flight
+	expected []expectedRead
 }
 
-// handover describes moving watchers, which need the revisions after through.
-type handover struct {
-	through int64
-	idleAt  time.Time
+// expectedRead is a read of the history from a revision on, which may begin until a deadline.
+type expectedRead struct {
+	from     int64
+	deadline time.Time
 }
 
 // Handover records that watchers are moving, and have had their events up to a revision.
 func (r *Retention) Handover(through int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := time.Now()
-	r.handovers = slices.DeleteFunc(r.handovers, func(h handover) bool { return now.After(h.idleAt) || h.through >= through })
-	r.handovers = append(r.handovers, handover{through, now.Add(handoverIdle)})
+	r.expectLocked(through+1, handoverIdle)
 }
 
-// Begin records that the change feed omits events up to a revision.
+// Begin records that the change feed may not deliver the events since the previous call, up to a revision.
 func (r *Retention) Begin(through int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.through, r.idleAt = through, time.Now().Add(retentionIdle)
+	r.expectLocked(r.through+1, retentionIdle)
+	r.through = through
 }
 
-// Hold records a read of the history from a revision on, until release is called. A read that begins after the omitted
-// events delays nothing, unless watchers are moving. It then counts as a part of their hand-over.
+// Hold records a read of the history from a revision on, until release is called. Another read may follow it.
 func (r *Retention) Hold(from int64) (release func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if from > r.through && !r.handingOver(math.MaxInt64) {
-		return func() {}
-	}
-	r.readers++
+	r.reads = append(r.reads, from)
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.readers, r.idleAt = r.readers-1, time.Now().Add(retentionIdle)
+		i := slices.Index(r.reads, from)
+		r.reads = slices.Delete(r.reads, i, i+1)
+		r.expectLocked(from, retentionIdle)
 	}
+}
+
+// expectLocked adds an expected read. To keep the list short, it skips a read that another one covers for almost as long.
+func (r *Retention) expectLocked(from int64, within time.Duration) {
+	now := time.Now()
+	r.expected = slices.DeleteFunc(r.expected, func(e expectedRead) bool { return now.After(e.deadline) })
+	if !r.expectsLocked(from, now.Add(within-retentionPoll)) {
+		r.expected = append(r.expected, expectedRead{from, now.Add(within)})
+	}
+}
+
+// expectsLocked reports whether a read that needs a revision is still expected at the given time.
+func (r *Retention) expectsLocked(revision int64, at time.Time) bool {
+	return slices.ContainsFunc(r.expected, func(e expectedRead) bool { return e.from <= revision && at.Before(e.deadline) })
 }
 
 // Wait returns when a purge up to a compact revision may begin. It fails only if ctx ends.
@@ -80,13 +90,10 @@ func (r *Retention) Wait(ctx context.Context, compact int64) error {
 	return nil
 }
 
+// held reports whether a read, in flight or expected, begins at or before a compact revision. The events of that revision
+// count, because the purge removes their previous values.
 func (r *Retention) held(compact int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.readers > 0 || time.Now().Before(r.idleAt) || r.handingOver(compact)
-}
-
-// handingOver reports whether moving watchers may need a revision up to the given one. The caller holds the lock.
-func (r *Retention) handingOver(revision int64) bool {
-	return slices.ContainsFunc(r.handovers, func(h handover) bool { return h.through < revision && time.Now().Before(h.idleAt) })
+	return (len(r.reads) > 0 && slices.Min(r.reads) <= compact) || r.expectsLocked(compact, time.Now())
 }

@@ -6,25 +6,58 @@ import (
 	"time"
 )
 
-func TestRetentionDelaysAPurgeOnlyForOmittedEvents(t *testing.T) {
+func TestRetentionDelaysOnlyThePurgeOfNeededRevisions(t *testing.T) {
+	const compact = 7
 	const read = 5 * time.Second
+	// Each later revision is omitted from the change feed, and a gateway reads it.
+	omitLater := func(r *Retention) {
+		r.Begin(compact)
+		for i := range int64(retentionMax / time.Second) {
+			time.AfterFunc(time.Duration(i)*time.Second, func() {
+				r.Begin(compact + 1 + i)
+				r.Hold(compact + 1 + i)()
+			})
+		}
+	}
+	twoReaders := func(r *Retention) {
+		time.AfterFunc(read, r.Hold(compact))
+		r.Hold(compact)()
+	}
 	for name, c := range map[string]struct {
 		use  func(*Retention)
 		want time.Duration
 	}{
-		"nothing omitted": {func(r *Retention) { r.Hold(7) }, 0},
-		"no reader":       {func(r *Retention) { r.Begin(7) }, retentionIdle},
-		"a later reader":  {func(r *Retention) { r.Begin(7); r.Hold(8) }, retentionIdle},
-		"a reader":        {func(r *Retention) { r.Begin(7); time.AfterFunc(read, r.Hold(7)) }, read + retentionIdle},
-		"a stuck reader":  {func(r *Retention) { r.Begin(7); r.Hold(7) }, retentionMax},
+		"unused":            {func(*Retention) {}, 0},
+		"no reader":         {func(r *Retention) { r.Begin(compact + 1) }, retentionIdle},
+		"a reader":          {func(r *Retention) { time.AfterFunc(read, r.Hold(compact)) }, read + retentionIdle},
+		"two readers":       {twoReaders, read + retentionIdle},
+		"a stuck reader":    {func(r *Retention) { r.Hold(compact) }, retentionMax},
+		"a later reader":    {func(r *Retention) { r.Hold(compact + 1) }, 0},
+		"later omissions":   {omitLater, retentionIdle},
+		"a hand-over":       {func(r *Retention) { r.Handover(compact - 1) }, handoverIdle},
+		"a later hand-over": {func(r *Retention) { r.Handover(compact) }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var r Retention
 			c.use(&r)
 			began := time.Now()
-			if err := r.Wait(t.Context(), 1); err != nil || time.Since(began) != c.want {
+			err := r.Wait(t.Context(), compact)
+			if err != nil || time.Since(began) != c.want {
 				t.Errorf("%s: waited %v, want %v; %v", name, time.Since(began), c.want, err)
 			}
 		})
 	}
+}
+
+func TestRetentionStaysSmall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r Retention
+		for revision := range int64(10_000) {
+			r.Begin(revision)
+			time.Sleep(time.Millisecond)
+		}
+		if len(r.expected) > int(retentionIdle/retentionPoll)+1 {
+			t.Errorf("%d reads are expected", len(r.expected))
+		}
+	})
 }
