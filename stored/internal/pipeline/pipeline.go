@@ -95,6 +95,8 @@ type Pipeline struct {
 	// publishedAuth has the users and roles as of the published view. State.Auth is ahead of it while entries are
 	// applied. It is guarded by publishing.
 	publishedAuth *auth.State
+	// unretainedBytes is the size of the events since the last call of Retention.Begin. It is guarded by publishing.
+	unretainedBytes int
 
 	// mu protects the Machine and the writing side of the row store.
 	mu struct {
@@ -256,9 +258,7 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	defer p.publishing.Unlock()
 	unconfirmed := p.State.View().Unconfirmed
 	view.Unconfirmed = unconfirmed && r.Unconfirmed
-	if effects.Omitted != nil { // before the view, which may start a purge
-		p.State.Retention.Begin(view.Revision)
-	}
+	p.retain(effects, view.Revision) // before the view, which may start a purge
 	p.State.Publish(*view)
 	p.publishedAuth = p.State.Auth()
 	if unconfirmed && !view.Unconfirmed {
@@ -272,6 +272,16 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	}
 	p.Ring.Add(batch, batchBytes, r.Publish)
 	p.Leases.Add(effects, view)
+}
+
+// retain delays the purge of events that gateways may have to read from the history: those that a batch omits, and those
+// that have filled half of the ring, in one batch or in several. Later batches can push them out of the ring at any time.
+func (p *Pipeline) retain(effects *apply.Effects, revision int64) {
+	p.unretainedBytes += effects.Bytes
+	if effects.Omitted != nil || p.unretainedBytes > p.Ring.BytesMax()/2 {
+		p.State.Retention.Begin(revision)
+		p.unretainedBytes = 0
+	}
 }
 
 // WaitPublished returns when the outcome hub, the change feed and the lease feed contain every entry that was

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -48,6 +47,9 @@ func NewRing(bytesKept, bytesMax int, at *buspb.Batch) *Ring {
 	return r
 }
 
+// BytesMax returns the size above which the ring drops batches that a gateway may still need.
+func (r *Ring) BytesMax() int { return r.bytesMax }
+
 // Add appends a batch, whose events take about the given bytes. An empty one
 // that goes nowhere only renews the state. The caller holds the pipeline's lock.
 func (r *Ring) Add(b *buspb.Batch, bytes int, publish bool) {
@@ -87,8 +89,7 @@ func (r *Ring) join(index logid.Index) (received *atomic.Uint64, leave func()) {
 	}
 }
 
-// trimLocked drops the oldest batches that exceed a limit, but keeps the last batch. A batch that fills half of the ring
-// may be dropped before any gateway has fetched it, so it first shrinks to a summary.
+// trimLocked drops the oldest batches that exceed a limit, but keeps the last batch.
 func (r *Ring) trimLocked() {
 	received := r.mu.end.At.GetIndex()
 	for follower := range r.mu.followers {
@@ -101,28 +102,10 @@ func (r *Ring) trimLocked() {
 			break
 		}
 		r.mu.bytes -= oldest.bytes
-		if oldest.bytes > r.bytesMax/2 && oldest.batch.Omitted == nil {
-			*oldest = summarize(oldest.batch)
-			r.mu.bytes += oldest.bytes
-			continue
-		}
 		*oldest = ringEntry{}
 		cut++
 	}
 	r.mu.entries = r.mu.entries[cut:]
-}
-
-// summarize returns an entry for a copy of b that has a summary of the keys in place of the events.
-func summarize(b *buspb.Batch) ringEntry {
-	keys := bus.NewSummarizer()
-	for _, r := range b.Revisions {
-		for _, e := range r.Events {
-			keys.Add(e.Key)
-		}
-	}
-	summary := bus.ToPull(b)
-	summary.Omitted = keys.Summary()
-	return ringEntry{summary, bus.SizeOf(summary) + batchOverheadBytes}
 }
 
 // heartbeat says the state after b, and nothing else.

@@ -5,7 +5,6 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -31,24 +30,4 @@ func TestRingGrowsOnlyForAFollowerThatIsBehind(t *testing.T) {
 	expect(1, 4)
 	leave()
 	expect(1, kept)
-}
-
-func TestBatchBeyondTheRingStaysAsASummary(t *testing.T) {
-	const size = 1 << 20
-	ring := NewRing(size, size, &buspb.Batch{At: &logpb.LogID{}})
-	revisions := []*buspb.Revision{{Revision: 2, Events: []*buspb.Event{{Key: []byte("b")}}}}
-	large := &buspb.Batch{At: &logpb.LogID{Index: 1}, Revision: 2, Revisions: revisions}
-	ring.Add(large, 2*size, false)
-	ring.Add(&buspb.Batch{PrevIndex: 1, At: &logpb.LogID{Index: 2}}, 0, false)
-	batches := ring.after(0).batches
-	if len(batches) != 2 {
-		t.Fatalf("the ring has %d batches, want 2", len(batches))
-	}
-	b := batches[0]
-	if !b.Pull || b.Revision != 2 || b.Revisions != nil || !bus.MayHold(b.Omitted, []byte("b"), nil) || bus.MayHold(b.Omitted, []byte("c"), nil) {
-		t.Errorf("the large batch has become %v", b)
-	}
-	if large.Pull || len(large.Revisions) != 1 {
-		t.Error("the ring has modified a shared batch")
-	}
 }
