@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/net/http2"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -93,7 +94,7 @@ func TestIdleConnectionsLeaveDescriptorsForStorage(t *testing.T) {
 		if err := tg.Launch(s.ctx); err != nil {
 			t.Fatal(err)
 		}
-		s.wantAllKeys("after a restart", keys+1)
+		s.wantKeys("after a restart", keys+1, clientv3.OpGet(s.prefix, clientv3.WithPrefix()))
 	}, harness.Up, harness.Compact, harness.Split)
 }
 

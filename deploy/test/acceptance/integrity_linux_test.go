@@ -191,7 +191,7 @@ func TestCorruptIndexHeals(t *testing.T) {
 				m := status.Members[0]
 				return m.IndexRebuilds == 1 && m.Scrubbed > 0 && m.Trouble == ""
 			})
-			s.wantAllKeys("after "+name, keys)
+			s.wantKeys("after "+name, keys, clientv3.OpGet(s.prefix, clientv3.WithPrefix()))
 			if hasAlarm(s.ctx, tg, pb.AlarmType_CORRUPT) {
 				t.Errorf("%s raised the CORRUPT alarm", name)
 			}

@@ -16,9 +16,6 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// patientSplit is a split member for requests that take longer than the default timeout on a busy machine.
-var patientSplit = harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
-
 // fillKeys puts n keys of the scene, with names and values of about the given sizes. The values do not compress.
 func (s *scene) fillKeys(n, nameBytes, valueBytes int, opts ...clientv3.OpOption) {
 	s.t.Helper()
@@ -50,19 +47,6 @@ func (s *scene) wantKeys(what string, want int, ops ...clientv3.Op) {
 	}
 }
 
-// wantAllKeys reads the scene's keys and values, and checks their number. Unlike a transaction, a large range has no
-// timeout, so a busy machine cannot fail it.
-func (s *scene) wantAllKeys(what string, want int) {
-	s.t.Helper()
-	resp, err := s.tg.client.Get(s.ctx, s.prefix, clientv3.WithPrefix())
-	if err != nil {
-		s.t.Fatalf("%s: %v", what, err)
-	}
-	if len(resp.Kvs) != want {
-		s.t.Errorf("%s: %d keys of %d", what, len(resp.Kvs), want)
-	}
-}
-
 // TestAnswersBeyondABatchOfReads are whole.
 func TestAnswersBeyondABatchOfReads(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
@@ -81,7 +65,9 @@ func TestAnswersBeyondABatchOfReads(t *testing.T) {
 
 // TestAnswersAndEventsBeyondAMessage between daemons: they come, or are refused, and hold up nothing.
 func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
-	onFresh(t, patientSplit, func(t *testing.T, tg *target) {
+	// On a busy machine a response of 130 MiB takes longer than the default request timeout.
+	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
 		const keys = 130
 		s := newScene(t, tg)
 		s.ctx = patientContext(t)
@@ -113,10 +99,10 @@ func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
 	}, harness.Split)
 }
 
-// TestSlowAnswersCome checks that a gateway waits for a store that sorts for seconds, instead of asking again and again.
+// TestSlowAnswersCome: a store that sorts for about a second is not left for the next, over and over.
 func TestSlowAnswersCome(t *testing.T) {
 	tier.Slow.Require(t)
-	onFresh(t, patientSplit, func(t *testing.T, tg *target) {
+	onFresh(t, one, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.fillKeys(40_000, 5, 0)
 		newest := slices.Repeat([]clientv3.Op{clientv3.OpGet(s.prefix, clientv3.WithLastRev()...)}, 40)
@@ -128,7 +114,7 @@ func TestSlowAnswersCome(t *testing.T) {
 		if err != nil && !strings.Contains(err.Error(), "was applied") { // on a slow machine
 			t.Error(err)
 		}
-	}, harness.Split)
+	}, harness.Compact)
 }
 
 // TestRevokeOfManyKeysIsWatched expects all deletions in one response, both live and from the history.
@@ -164,7 +150,9 @@ func TestRevokeOfManyKeysIsWatched(t *testing.T) {
 // TestLargestRequestIsWrittenAndWatched uses the highest --max-request-bytes that a gateway accepts.
 func TestLargestRequestIsWrittenAndWatched(t *testing.T) {
 	tier.Large.Require(t)
-	onFresh(t, patientSplit, func(t *testing.T, tg *target) {
+	// On a busy machine, such a put takes longer than the default timeout.
+	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
 		const limit, around = 32 << 20, 15 // bytes of a put of k beside its value, as a command
 		s, must := newScene(t, tg), newUsers(t, tg).must
 		must(nil, errors.Join(tg.Kill(s.ctx, "gatewayd-1"), tg.RestartWith("gatewayd-1", fmt.Sprint("--max-request-bytes=", limit))))

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -145,6 +146,21 @@ func (s *Server) tooLarge(body []byte) bool {
 // commandOverheadBytes is what a command adds to its body: two tags, a kind and
 // a length.
 const commandOverheadBytes = 2 + 1 + 4
+
+// readStore serves a client's read at a store. As in etcd, the store may take as long as the client waits. The read times
+// out only if no store responds at the end of a request timeout.
+func (s *Server) readStore(ctx context.Context, kind storepb.ReadRequest_Kind, body []byte, floor store.Floor) (store.Result, error) {
+	watched, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(s.Edge.RequestTimeout(), func() {
+		for watched.Err() == nil && s.StoresRespond() {
+			_ = clock.Sleep(watched, s.Edge.RequestTimeout()) // it fails only if watched has ended
+		}
+		cancel()
+	})
+	defer watchdog.Stop()
+	return s.Reader.Read(watched, rpc.Read(ctx, kind, body), floor)
+}
 
 // floor returns the position and the revision that a read must have reached. A detached gateway requires neither for a
 // serializable read, because the last revision that it has returned may not have reached its cache. floor refuses a caller

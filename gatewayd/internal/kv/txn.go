@@ -144,13 +144,12 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool, 
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
-	ticket, limited, cancel, err := s.admitRange(ctx)
+	ticket, err := s.admit(ctx, s.queues.ranges, 1, readDelayMax)
 	if err != nil {
-		return nil, err
+		return nil, rpc.ReadError(ctx, err)
 	}
-	defer cancel()
 	defer ticket.Release()
-	answer, err := s.Cache.Txn(limited, &r.Msg, serializable, floor, cachedTxnBytesMax)
+	answer, err := s.Cache.Txn(ctx, &r.Msg, serializable, floor, cachedTxnBytesMax)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +159,7 @@ func (s *Server) readTxn(ctx context.Context, r *txnRequest, serializable bool, 
 		}
 		return s.Edge.Answer(answer.Revision, answer.Term, answer.Encode(answer.Revision)), nil
 	}
-	result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_TXN, r.Raw), floor)
+	result, err := s.readStore(ctx, storepb.ReadRequest_TXN, r.Raw, floor)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
