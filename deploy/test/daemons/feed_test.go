@@ -116,7 +116,8 @@ func TestGatewaysThatStartTogetherSpreadWithTheirFeeds(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		close(choose)
 		time.Sleep(15 * time.Second)
-		bound, feeds := map[uint64]int{}, map[string]int{}
+		bound := map[uint64]int{}
+		feeds := map[string]int{}
 		for _, g := range gateways {
 			bound[boundMember(t, g.client(t))]++
 			feeds[strings.Join(g.followedStores(), ",")]++

@@ -90,7 +90,8 @@ func (s *Stores) followOne(ctx context.Context, member, bound uint64, r *storepb
 func (s *Stores) leaveForPreferred(ctx context.Context, bound uint64, leave context.CancelFunc) {
 	defer leave()
 	for clock.Sleep(ctx, clock.UntilNext(returnInterval)) == nil {
-		if v := s.directory.View(); s.member() != bound || s.directory.Penalties().First(v, cluster.Stored, bound) == v.Local {
+		v := s.directory.View()
+		if s.member() != bound || s.directory.Penalties().First(v, cluster.Stored, bound) == v.Local {
 			return
 		}
 	}

@@ -12,7 +12,8 @@ import (
 // createDuring creates a watcher of all keys, and runs during while the check of its permission waits. The check then
 // returns verdict. The gateway has acknowledged revision 3 before, which the change feed has not delivered.
 func createDuring(t *testing.T, verdict error, during func(*world)) (*world, *client) {
-	checking, checked := make(chan struct{}), make(chan struct{})
+	checking := make(chan struct{})
+	checked := make(chan struct{})
 	w := newWorld(t, func(_ *watch.Config, d *watch.Deps) {
 		d.Authorize = func(_ context.Context, _, end []byte) error {
 			if len(end) > 0 { // client.silent asks for a single key
