@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
@@ -19,6 +21,8 @@ import (
 
 // recentBytesMax limits the recent revisions, which otherwise take an eighth of the cache.
 const recentBytesMax = 8 << 20
+
+const refusalLogInterval = time.Minute
 
 // Reader reads at a store. store.Reader implements it.
 type Reader interface {
@@ -57,8 +61,10 @@ type Cache struct {
 	emptied                chan struct{}
 	// counts is indexed by countOf.
 	counts [4]atomic.Int64
-	// balance is the bytes of all misses less those of the loads that they have caused.
+	// balance is the budgets of all finished loads less the bytes that they have read.
 	balance atomic.Int64
+	// refusals limits the log messages about ranges that do not fit.
+	refusals rate.Sometimes
 
 	misses struct {
 		sync.Mutex
@@ -91,6 +97,7 @@ func New(cfg Config, d Deps) *Cache {
 	c := &Cache{
 		Deps: d, config: cfg, eligible: spansOf(cfg.Prefixes), began: time.Now(), emptied: make(chan struct{}, 1),
 		smallLoads: make(chan *load, queuedLoadsMax), otherLoads: make(chan *load, queuedLoadsMax),
+		refusals: rate.Sometimes{Interval: refusalLogInterval},
 	}
 	c.misses.seed, c.misses.byID = maphash.MakeSeed(), map[uint64]miss{}
 	c.mu.recent.bytesMax = min(cfg.Bytes/8, recentBytesMax)

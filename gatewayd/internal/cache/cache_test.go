@@ -79,7 +79,7 @@ func TestAnswersAreAStores(t *testing.T) {
 				s := kv.SpanOf(r.Key, r.RangeEnd)
 				if !s.Empty() {
 					size := rapid.SampledFrom([]int64{0, 1, 5000}).Draw(t, "size")
-					_ = c.loadMissed(t.Context(), &load{Span: s, since: never, size: size, paid: true}) // it may fail at any point
+					_ = c.loadMissed(t.Context(), &load{Span: s, since: never, size: size, budget: 4 * smallLoadBytes}) // it may fail at any point
 				}
 			},
 			"queued loads": func(t *rapid.T) { runLoads(t.Context(), c) },

@@ -15,7 +15,11 @@ const (
 )
 
 // Cost is what a store has sent for a range. keys counts the key-values that were sent, and count all keys of the range.
-type Cost struct{ bytes, keys, count int64 }
+type Cost struct {
+	bytes, keys, count int64
+	// hidesSize is true if the values were omitted, or may be those of the past.
+	hidesSize bool
+}
 
 // Add adds a chunk, whose Kvs may also be the body of a RangeResponse. It returns the encoded key-values.
 func (c *Cost) Add(chunk *storepb.ScanChunk) (kvs [][]byte, err error) {
@@ -40,9 +44,9 @@ func (c *Cost) Add(chunk *storepb.ScanChunk) (kvs [][]byte, err error) {
 	return kvs, nil
 }
 
-// size returns the room that the range needs in the cache. It returns 0 unless all its key-values were sent.
+// size returns the room that the range needs in the cache. It returns 0 unless all its present key-values were sent.
 func (c Cost) size() int64 {
-	if c.bytes == 0 || c.keys < c.count {
+	if c.bytes == 0 || c.keys < c.count || c.hidesSize {
 		return 0
 	}
 	return memoryOf(c.bytes, c.keys) + (1+c.keys/(segmentKeysMax/2))*segmentBytes

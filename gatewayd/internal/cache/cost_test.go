@@ -33,7 +33,8 @@ func TestStoresSendAtMostTwiceAsMuch(t *testing.T) {
 				}
 			}
 			c := m.open(Config{Bytes: 32 << 10 << random.IntN(5)})
-			kinds, pause := random.Perm(8)[:1+random.IntN(3)], time.Second<<random.IntN(7)/4
+			kinds := random.Perm(9)[:1+random.IntN(3)]
+			pause := time.Second << random.IntN(7) / 4
 			for range reads {
 				prefix := fmt.Sprintf("%02d/", random.IntN(prefixes))[:1+2*min(1, random.IntN(10))]
 				key := fmt.Sprintf("%s%04d", prefix, random.IntN(8))
@@ -55,7 +56,7 @@ func TestStoresSendAtMostTwiceAsMuch(t *testing.T) {
 	}
 }
 
-// readAs makes one of eight kinds of read.
+// readAs makes one of nine kinds of read.
 func (m *model) readAs(t *testing.T, c *Cache, kind int, prefix, key string) {
 	r := list(prefix)
 	switch kind {
@@ -73,6 +74,9 @@ func (m *model) readAs(t *testing.T, c *Cache, kind int, prefix, key string) {
 		r = &etcdserverpb.RangeRequest{Key: []byte(key), Revision: 1}
 	case 6:
 		m.listInPages(t, c, prefix, 20)
+		return
+	case 7:
+		m.hitsTxn(t, c, &etcdserverpb.TxnRequest{Success: opsOf(r)})
 		return
 	}
 	m.hits(t, c, r)

@@ -10,11 +10,12 @@
 //
 // # Loads
 //
-// The second miss of a span loads it (misses.go, load.go). Loads read at most about as many bytes as misses:
+// The misses of a span pay for its load with their bytes, so loads read at most about as much as misses (misses.go,
+// load.go). The first miss causes no load, and a list in pages counts as one miss.
 //
 //   - A miss that has returned all key-values of its span has paid for the load, and shows the span's size (cost.go).
-//   - Any other load waits while the loads so far have read more than the misses. The pages of the previous list may show
-//     its size. If the size is unknown, the load takes only what a store sends without a scan.
+//   - Any other load tries one batched read, unless the loads so far have overdrawn their budgets. It measures a larger span
+//     first, as far as its budget lasts. If it fails, the misses must save a price for the next attempt.
 //   - A load reserves the room of a known size first. If the span does not fit, the load evicts nothing.
 //
 // With Config.Preload, the cache also loads all keys that fit into its free room (preload.go).

@@ -206,7 +206,7 @@ func TestRangeWithoutRoomEvictsNothing(t *testing.T) {
 				func() { m.warm(t, c, list("q/")) },
 				func() { m.listInPages(t, c, "q/", 10); m.listInPages(t, c, "q/", 10) },
 			} {
-				time.Sleep(2 * time.Duration(noRoomPause) * tick)
+				time.Sleep(2 * time.Minute)
 				m.hits(t, c, list("p11/"))
 				m.hits(t, c, list("p12/"))
 				loaded := m.sent.Load() - m.uncached.Load()

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// A paid load of at most smallLoadBytes needs one batched read, so many of them run at once. Other loads may need a
+	// A load of a known size up to smallLoadBytes needs one batched read, so many run at once. Other loads may need a
 	// store's turn to scan, or may overdraw the balance. Each kind has a queue of queuedLoadsMax.
 	smallLoadBytes               = 256 << 10
 	smallLoadsMax, otherLoadsMax = 1024, 4
@@ -29,6 +29,7 @@ const (
 var (
 	errNoRoom = errors.New("cache: the keys do not fit")
 	errUnpaid = errors.New("cache: the misses have not paid for the keys")
+	errLarge  = errors.New("cache: the keys need a scan")
 	// errOvertaken means that the recent revisions cannot bring the keys of a load up to date.
 	errOvertaken = errors.New("cache: too many changes arrived during a load")
 )
@@ -40,9 +41,9 @@ type load struct {
 	since moment
 	// size is the room that the span needs, or 0 if that is unknown. reserved is the room that the load holds unfilled.
 	size, reserved int64
-	// paid is true if the miss that caused the load has cost as much as the load will.
-	paid bool
-	read Cost
+	// budget is the bytes of the misses that pay for the load.
+	budget int64
+	read   Cost
 }
 
 // Run loads keys until ctx ends, and returns its error.
@@ -71,14 +72,15 @@ func (c *Cache) runLoads(ctx context.Context, queue <-chan *load, limit int) err
 }
 
 // load reserves the room of a span, reads the span at the cache's revision, and installs it chunk by chunk. If the change
-// feed overtakes it, load continues at a later revision for as long as it makes progress.
+// feed overtakes it, load continues at a later revision for as long as it makes progress. Except for a preload, a
+// scan needs a known size, and ends when the load has read twice that size.
 func (c *Cache) load(ctx context.Context, l *load) error {
 	c.mu.Lock()
 	bytes := l.size
 	if bytes > 0 && bytes <= c.mu.segments.capacity {
 		bytes -= c.mu.segments.spare(l.Span, c.now())
 	}
-	fits := c.mu.resets > 0 && c.reserveLocked(l, max(bytes, segmentBytes), l.since)
+	fits := c.mu.resets > 0 && c.reserveLocked(l, max(bytes, segmentBytes))
 	c.mu.Unlock()
 	if !fits {
 		return errNoRoom
@@ -87,11 +89,14 @@ func (c *Cache) load(ctx context.Context, l *load) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.mu.segments.reserved -= l.reserved
+		l.reserved = 0
 	}()
 	for {
 		at, _ := c.position()
 		from := l.Lo
-		err := c.fetch(ctx, l, at)
+		r := &etcdserverpb.RangeRequest{Revision: at.revision}
+		r.Key, r.RangeEnd = l.Wire()
+		err := c.fetch(ctx, r, at, l.size > 0 || l.since == 0, func(chunk *storepb.ScanChunk) error { return c.receive(l, chunk, at) })
 		if !errors.Is(err, errOvertaken) || l.Lo == from {
 			return err
 		}
@@ -99,9 +104,9 @@ func (c *Cache) load(ctx context.Context, l *load) error {
 }
 
 // reserveLocked raises the room that a load holds to some bytes. If they do not fit, it evicts nothing and returns false.
-func (c *Cache) reserveLocked(l *load, bytes int64, since moment) bool {
+func (c *Cache) reserveLocked(l *load, bytes int64) bool {
 	more := max(0, bytes-l.reserved)
-	if !c.mu.segments.makeRoom(more, since) {
+	if !c.mu.segments.makeRoom(more, l.since) {
 		return false
 	}
 	l.reserved += more
@@ -109,11 +114,11 @@ func (c *Cache) reserveLocked(l *load, bytes int64, since moment) bool {
 	return true
 }
 
-// fetch reads a span at the revision of a position. The store must have that very position, so it has no abandoned entries.
-// Except for a preload, a scan needs a known size, and ends beyond twice that size.
-func (c *Cache) fetch(ctx context.Context, l *load, at position) error {
-	key, end := l.Wire()
-	body, err := proto.Marshal(&etcdserverpb.RangeRequest{Key: key, RangeEnd: end, Revision: at.revision, Serializable: true})
+// fetch passes the chunks of a range to each. The store must have the very position at, so it has no abandoned entries.
+// Unless mayScan is true, fetch returns errLarge for a range that exceeds one batched read.
+func (c *Cache) fetch(ctx context.Context, r *etcdserverpb.RangeRequest, at position, mayScan bool, each func(*storepb.ScanChunk) error) error {
+	r.Serializable = true
+	body, err := proto.Marshal(r)
 	if err != nil {
 		return err
 	}
@@ -126,9 +131,9 @@ func (c *Cache) fetch(ctx context.Context, l *load, at position) error {
 	case err != nil:
 		return err
 	case !result.Large:
-		return c.receive(l, &storepb.ScanChunk{Kvs: result.Body, Last: true}, at)
-	case l.size == 0 && l.since != 0:
-		return errNoRoom
+		return each(&storepb.ScanChunk{Kvs: result.Body, Last: true})
+	case !mayScan:
+		return errLarge
 	}
 	req := &storepb.ScanRequest{
 		Range: body, MinRevision: at.revision,
@@ -136,15 +141,15 @@ func (c *Cache) fetch(ctx context.Context, l *load, at position) error {
 	}
 	return c.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
 		silence.Reset(silenceMax)
-		if l.since != 0 && l.read.bytes > 2*l.size {
-			return errNoRoom
-		}
-		return c.receive(l, chunk, at)
+		return each(chunk)
 	})
 }
 
 // receive decodes and installs the next chunk of a load.
 func (c *Cache) receive(l *load, chunk *storepb.ScanChunk, at position) error {
+	if l.size > 0 && l.read.bytes > 2*l.size {
+		return errNoRoom
+	}
 	kvs, err := l.read.Add(chunk)
 	if err != nil || (len(kvs) == 0 && !chunk.Last) {
 		return err
@@ -166,8 +171,8 @@ func (c *Cache) receive(l *load, chunk *storepb.ScanChunk, at position) error {
 	return c.install(l, part, items, at)
 }
 
-// install brings the next part of a load from an earlier position up to date, and adds it. Only the last part may evict
-// beyond the reserved room, because it completes the span.
+// install brings the next part of a load from an earlier position up to date, and adds it. If the reserved room is too
+// small, for example because keys have grown, install evicts by the same rule as the reservation.
 func (c *Cache) install(l *load, part kv.Span, items []keyspace.Item, at position) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -179,16 +184,13 @@ func (c *Cache) install(l *load, part kv.Span, items []keyspace.Item, at positio
 	if err != nil {
 		return err
 	}
-	var used, since moment
+	var used moment
 	if l.since != 0 {
 		used = c.now()
 	}
-	if part.Hi == l.Hi {
-		since = l.since
-	}
 	all := c.mu.segments
 	bytes := (&segment{Span: part, items: items}).cost() - all.spare(part, c.now())
-	if !c.reserveLocked(l, bytes, since) {
+	if !c.reserveLocked(l, bytes) {
 		return errNoRoom
 	}
 	l.reserved -= bytes

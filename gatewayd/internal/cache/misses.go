@@ -1,111 +1,170 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/maphash"
+	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
 const (
 	// The cache remembers one missed span for each cacheBytesPerMiss of its size. That takes missBytes.
-	cacheBytesPerMiss, missBytes = 1024, 80
+	cacheBytesPerMiss = 1024
+	missBytes         = 96
 	// boundsBytesMax limits the bounds of a span that is loaded for a miss, and so the memory of the queues.
 	boundsBytesMax = 1 << 10
 	// protectedMin is how long a read protects its segments from loads, even if two clients start the same scan at once.
 	protectedMin = moment(10 * time.Second / tick)
-	// noRoomPause follows a load that has found no room.
-	noRoomPause = moment(time.Minute / tick)
+	// priceFactor times the bytes of a span pay for measuring it, for loading it, and for an error in their estimate.
+	priceFactor = 3
+	// loading is the price of a span while its load is queued or runs.
+	loading = math.MaxInt64
 )
 
-// miss describes the last read of a span that the cache lacks.
+// miss is the account of a span that the cache lacks.
 type miss struct {
-	at moment
-	// cost includes the later pages of a list.
+	// at and cost describe the last read. A list in pages is one read.
+	at   moment
 	cost Cost
-	// pausedUntil suspends the loads of an unknown size. It is never while a load is queued or runs.
-	pausedUntil moment
+	// saved is the bytes of the misses since the last load began. A load of an unknown size waits until it reaches price.
+	saved, price int64
 }
 
 // missID identifies a span by its upper bound, which all pages of a list share.
 func (c *Cache) missID(s kv.Span) uint64 { return maphash.String(c.misses.seed, s.Hi) }
 
 // Missed records that a store has served a range, which also proves that the caller may read it. It queues a load if the
-// span has been missed before. After a full queue, the next miss tries again.
+// span has been missed before, and the misses have paid for the load. After a full queue, the next miss tries again.
 func (c *Cache) Missed(r *etcdserverpb.RangeRequest, cost Cost) {
 	s := kv.SpanOf(r.Key, r.RangeEnd)
 	if len(s.Lo)+len(s.Hi) > boundsBytesMax || !slices.ContainsFunc(c.eligible, s.Within) || !c.lacks(r) {
 		return
 	}
-	c.balance.Add(cost.bytes)
-	if r.KeysOnly {
-		cost.keys = 0
-	}
 	c.misses.Lock()
 	defer c.misses.Unlock()
 	id, now := c.missID(s), c.now()
-	last, missedBefore := c.misses.byID[id]
-	if r.Revision > 0 && len(r.RangeEnd) > 0 { // probably a later page of a list, whose first page names all its keys
-		last.cost.bytes += cost.bytes
-		last.cost.keys += cost.keys
-		if missedBefore {
-			c.misses.byID[id] = last
-		}
+	m, missedBefore := c.misses.byID[id]
+	m.saved += cost.bytes
+	if m.cost.keys > 0 && cost.keys > 0 && cost.count <= m.cost.count-m.cost.keys { // a later page of a list
+		m.cost.bytes += cost.bytes
+		m.cost.keys += cost.keys
+		m.cost.hidesSize = m.cost.hidesSize || r.KeysOnly
+		c.misses.byID[id] = m
 		return
 	}
-	last.cost.count = max(last.cost.count, cost.count/2) // far fewer keys were those of another span, or are outdated
-	l := &load{Span: s, since: max(1, min(last.at, now-protectedMin)), size: last.cost.size()}
-	if cost.size() > 0 && r.Revision <= 0 {
-		l.size, l.paid = cost.size(), true
-	}
+	cost.hidesSize = r.KeysOnly || r.Revision > 0
+	m.cost.count = max(m.cost.count, cost.count/2) // far fewer keys were those of another span, or are outdated
+	l := &load{Span: s, since: max(1, min(m.at, now-protectedMin)), size: cmp.Or(cost.size(), m.cost.size()), budget: m.saved}
 	queue := c.otherLoads
-	if l.paid && l.size <= smallLoadBytes {
+	if l.size > 0 && l.size <= smallLoadBytes {
 		queue = c.smallLoads
 	}
-	if missedBefore && last.pausedUntil != never && (l.size > 0 || last.pausedUntil <= now) && cost.keys <= walkKeysMax {
+	if missedBefore && m.price != loading && (l.size > 0 || m.saved >= m.price) && cost.keys <= walkKeysMax {
 		select {
 		case queue <- l:
-			last.pausedUntil = never
+			m.saved = 0
+			m.price = loading
 		default:
 		}
 	}
-	c.rememberLocked(id, miss{at: now, cost: cost, pausedUntil: last.pausedUntil})
+	m.at = now
+	m.cost = cost
+	c.rememberLocked(id, m)
 }
 
-// MissedTxn records that a store has served a transaction of ranges with a body of some bytes.
+// MissedTxn records that a store has served a transaction of ranges. The uncached ranges share the bytes of its body.
 func (c *Cache) MissedTxn(r *etcdserverpb.TxnRequest, bytes int) {
-	all := rangesOf(r)
-	for _, keys := range all {
-		c.Missed(&etcdserverpb.RangeRequest{Key: keys.GetKey(), RangeEnd: keys.GetRangeEnd()}, Cost{bytes: int64(bytes / len(all)), count: 1})
+	lacking := slices.DeleteFunc(rangesOf(r), func(keys keyRange) bool { return !c.lacks(keys) })
+	for _, keys := range lacking {
+		share := Cost{bytes: int64(max(1, (bytes+chunkBytes)/len(lacking))), count: 1}
+		c.Missed(&etcdserverpb.RangeRequest{Key: keys.GetKey(), RangeEnd: keys.GetRangeEnd()}, share)
 	}
 }
 
-// loadMissed makes one attempt, and charges it to the balance. After a failure, a later miss causes the next attempt.
+// loadMissed makes one attempt to load a span. After a failure, it sets the price of the next attempt.
 func (c *Cache) loadMissed(ctx context.Context, l *load) error {
+	s := l.Span
+	id := c.missID(l.Span)
 	err := errUnpaid
-	if l.paid || c.balance.Load() >= 0 {
+	if l.size > 0 || c.balance.Load()+l.budget >= 0 {
 		err = c.load(ctx, l)
 	}
-	c.balance.Add(-l.read.bytes)
+	price := priceFactor * l.read.bytes
+	if errors.Is(err, errLarge) {
+		price, err = c.measureAndLoad(ctx, l)
+	}
+	c.balance.Add(l.budget - l.read.bytes)
+	if errors.Is(err, errNoRoom) && l.size > smallLoadBytes {
+		c.refusals.Do(func() {
+			c.Log.Info("a range does not fit into the cache beside the keys in use, so stores serve it; raise --cache-bytes",
+				"key", strconv.Quote(s.Lo), "range-end", strconv.Quote(s.Hi), "needed-bytes-min", l.size, "usable-bytes", c.mu.segments.capacity)
+		})
+	}
 	c.misses.Lock()
 	defer c.misses.Unlock()
-	id := c.missID(l.Span)
 	if err == nil {
 		delete(c.misses.byID, id)
 		return nil
 	}
-	last := miss{at: c.now(), cost: c.misses.byID[id].cost}
-	if errors.Is(err, errNoRoom) {
-		last.pausedUntil = last.at + noRoomPause
-	}
-	c.rememberLocked(id, last)
+	m := c.misses.byID[id]
+	m.at = c.now()
+	m.price = price
+	c.rememberLocked(id, m)
 	c.Log.Debug("loading keys into the cache failed; stores serve them", "err", err)
 	return err
+}
+
+// measureAndLoad reads a span in pages to find its size, and loads it if that took at most half of the budget. Unlike a
+// scan, pages cost nothing beyond the point at which the budget ends. It returns the price of another attempt.
+func (c *Cache) measureAndLoad(ctx context.Context, l *load) (price int64, err error) {
+	c.mu.RLock()
+	at := c.mu.position
+	capacity := c.mu.segments.capacity
+	gap, found := c.mu.segments.firstGap(l.Span)
+	if found && gap.Hi != l.Hi && c.mu.segments.cover(kv.Span{Lo: gap.Hi, Hi: l.Hi}) { // later pages are cached, and pay nothing
+		l.Span = gap
+	}
+	c.mu.RUnlock()
+	price = smallLoadBytes
+	page := &etcdserverpb.RangeRequest{Limit: segmentKeysMax}
+	page.Key, page.RangeEnd = l.Wire()
+	for 2*l.read.bytes+smallLoadBytes <= l.budget {
+		if l.read.size() > 0 {
+			return price, c.load(ctx, l)
+		}
+		before := l.read
+		err = c.fetch(ctx, page, at, page.Limit == 1, func(chunk *storepb.ScanChunk) error {
+			kvs, err := l.read.Add(chunk)
+			if len(kvs) == 0 {
+				return err
+			}
+			last, err := kv.Parse(kvs[len(kvs)-1])
+			page.Key = []byte(kv.SpanOf(last.Key, nil).Hi)
+			return err
+		})
+		if errors.Is(err, errLarge) {
+			page.Limit /= 2
+			continue
+		}
+		l.read.count += before.keys
+		l.size = max(l.read.size(), memoryOf(l.read.bytes, l.read.count))
+		price = smallLoadBytes + priceFactor*min(capacity, l.read.bytes*l.read.count/max(1, l.read.keys))
+		// A store may refuse all pages because it takes long to count the keys. A scan for each key would be far worse.
+		if err != nil || l.size > capacity || (page.Limit == 1 && l.read.count > walkKeysMax) {
+			return price, cmp.Or(err, errNoRoom)
+		}
+		page.Limit = 1 + page.Limit*(smallLoadBytes/2)/(l.read.bytes-before.bytes)
+	}
+	return price, errUnpaid
 }
 
 // rememberLocked stores a miss. Beyond the limit it forgets a random one, which delays that span's load.

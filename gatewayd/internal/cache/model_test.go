@@ -105,7 +105,7 @@ func (m *model) answer(r *etcdserverpb.RangeRequest, revision int64) *etcdserver
 	}
 	for _, key := range keys {
 		resp.Count++
-		if r.CountOnly {
+		if r.CountOnly || state[key].ModRevision < r.MinModRevision {
 			continue
 		}
 		if r.Limit > 0 && int64(len(resp.Kvs)) == r.Limit {

@@ -23,13 +23,13 @@ var errUnknown = errors.New("cache: the requested data is not cached")
 
 // reading is one read of the cache, which holds the read lock.
 type reading struct {
-	cache  *Cache
-	now    moment
-	walked int
+	cache *Cache
+	// used is the moment that the read records in its segments. It is now once the read has fetched keys. A mere count
+	// records an earlier moment, so its segments do not become idle, but have no protection from loads.
+	now, used moment
+	walked    int
 	// comparesValues is true if the read sorts by value, or has a comparison of values.
 	comparesValues bool
-	// lists is true once the read has walked over keys. A count is a use of its segments only as a part of such a read.
-	lists bool
 }
 
 // walk counts some steps, and returns false beyond the limit.
@@ -59,9 +59,9 @@ type snapshot struct {
 	later []*buspb.Revision
 }
 
-// parts calls visit with consecutive parts of the keys of a span, until it returns false. If uses is true, that counts
-// as a use of their segments, unless it touches only a part of a segment that nobody has asked for.
-func (s snapshot) parts(within kv.Span, uses bool, visit func([]keyspace.Item) bool) (err error) {
+// parts calls visit with consecutive parts of the keys of a span, until it returns false. That counts as a use of their
+// segments, unless it touches only a part of a segment that nobody has asked for.
+func (s snapshot) parts(within kv.Span, visit func([]keyspace.Item) bool) (err error) {
 	all := s.cache.mu.segments
 	if within.Empty() {
 		return nil
@@ -77,8 +77,8 @@ func (s snapshot) parts(within kv.Span, uses bool, visit func([]keyspace.Item) b
 	changes := changesIn(s.later, within, true)
 	all.each(within, func(g *segment) bool {
 		used := moment(g.used.Load())
-		if uses && used < s.now && (used != 0 || g.Within(within)) {
-			g.used.Store(int64(s.now))
+		if used < s.used && (used != 0 || g.Within(within)) {
+			g.used.Store(int64(s.used))
 		}
 		own := sort.Search(len(changes), func(i int) bool { return !g.Contains(changes[i].key) })
 		var items []keyspace.Item
@@ -94,7 +94,8 @@ func (s snapshot) parts(within kv.Span, uses bool, visit func([]keyspace.Item) b
 
 // Get implements kv.Source.
 func (s snapshot) Get(key []byte) (found keyspace.Item, err error) {
-	err = s.parts(kv.SpanOf(key, nil), true, func(items []keyspace.Item) bool {
+	s.used = s.now
+	err = s.parts(kv.SpanOf(key, nil), func(items []keyspace.Item) bool {
 		if len(items) > 0 {
 			found = items[0]
 		}
@@ -105,8 +106,8 @@ func (s snapshot) Get(key []byte) (found keyspace.Item, err error) {
 
 // Ascend implements kv.Source.
 func (s snapshot) Ascend(lo, hi []byte, _ int, each func(*keyspace.Item) bool) error {
-	s.lists = true
-	return s.parts(kv.Span{Lo: string(lo), Hi: string(hi)}, true, func(items []keyspace.Item) bool {
+	s.used = s.now
+	return s.parts(kv.Span{Lo: string(lo), Hi: string(hi)}, func(items []keyspace.Item) bool {
 		for i := range items {
 			compared := len(items[i].Key)
 			if s.comparesValues {
@@ -122,7 +123,8 @@ func (s snapshot) Ascend(lo, hi []byte, _ int, each func(*keyspace.Item) bool) e
 
 // Count implements kv.Source.
 func (s snapshot) Count(lo, hi []byte) (count int64, err error) {
-	err = s.parts(kv.Span{Lo: string(lo), Hi: string(hi)}, s.lists, func(items []keyspace.Item) bool {
+	s.used = max(s.used, s.now-protectedMin-1)
+	err = s.parts(kv.Span{Lo: string(lo), Hi: string(hi)}, func(items []keyspace.Item) bool {
 		count += int64(len(items))
 		return true
 	})
