@@ -19,6 +19,10 @@ func TestReadTimesOutOnlyIfNoStoreResponds(t *testing.T) {
 	const stall = 22 * time.Second // simulated
 	list := &etcdserverpb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}
 	for name, read := range map[string]func(context.Context, etcdserverpb.KVClient) error{
+		"get": func(ctx context.Context, kv etcdserverpb.KVClient) error {
+			return errorOf(kv.Range(ctx, &etcdserverpb.RangeRequest{Key: list.Key}))
+		},
+		"list": func(ctx context.Context, kv etcdserverpb.KVClient) error { return errorOf(kv.Range(ctx, list)) },
 		"transaction": func(ctx context.Context, kv etcdserverpb.KVClient) error {
 			op := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: list}}
 			return errorOf(kv.Txn(ctx, &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{op}}))

@@ -10,7 +10,7 @@
 //
 // The tables list the waits in the order in which a request meets them. The client's own deadline ends every wait of a
 // gRPC call. The request timeout is --request-timeout, by default 5 s plus two election timeouts. Each wait with that
-// limit has all of it, unless the table says "the rest".
+// limit has all of it.
 //
 // Before the handler runs:
 //
@@ -45,9 +45,9 @@
 // A read:
 //
 //	the read index                            rpc.ReadIndexes             the request timeout
-//	admission of several keys                 kv.Server.admitRange        5 min
+//	admission of several keys                 kv.Server.admit             5 min
 //	a cache that is behind the read index     cache                       10 ms, then a store serves the read
-//	the store                                 store.Reader.Read           the rest; all of it after admission
+//	the store                                 kv.Server.readStore         none while a store responds; else the request timeout
 //	one of the connection's 8 RangeStreams    kv.Server.streamChunks      5 min
 //	admission of a scan, or of each chunk     kv.Server.admit             5 min
 //	the chunks of a scan                      kv.Server.scanChunks        none while a store responds; else 1 to 2 request timeouts

@@ -55,38 +55,26 @@ func outrunCompaction(present bool, read func() (*codec.Response, error)) (*code
 	return nil, rpctypes.ErrGRPCTimeout
 }
 
-// admitRange waits for the turn of a read of several keys, and returns a context with a new request timeout. A long
-// backlog is thus no reason to fail. The caller must release the Ticket and cancel the context.
-func (s *Server) admitRange(ctx context.Context) (*admission.Ticket, context.Context, context.CancelFunc, error) {
-	ticket, err := s.admit(ctx, s.queues.ranges, 1, readDelayMax)
-	if err != nil {
-		return nil, nil, nil, rpc.ReadError(ctx, err)
-	}
-	limited, cancel := s.Edge.Limit(ctx)
-	return ticket, limited, cancel, nil
-}
-
+// readRange serves a range from the cache or from a store. A read of several keys first waits for its turn.
 func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Claim) (*codec.Response, error) {
-	limited, cancel := s.Edge.Limit(ctx)
-	defer cancel()
-	floor, err := s.floor(limited, r.Msg.Serializable)
+	floor, err := s.limitedFloor(ctx, r.Msg.Serializable)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
 	var ticket *admission.Ticket
 	if len(r.Msg.RangeEnd) > 0 {
-		if ticket, limited, cancel, err = s.admitRange(ctx); err != nil {
-			return nil, err
+		ticket, err = s.admit(ctx, s.queues.ranges, 1, readDelayMax)
+		if err != nil {
+			return nil, rpc.ReadError(ctx, err)
 		}
-		defer cancel()
 	}
 	defer ticket.Release()
-	cached, err := s.Cache.Range(limited, &r.Msg, floor, cachedBytesMax)
+	cached, err := s.Cache.Range(ctx, &r.Msg, floor, cachedBytesMax)
 	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
 	}
 	if cached == nil {
-		result, err := s.Reader.Read(limited, rpc.Read(ctx, storepb.ReadRequest_RANGE, r.Raw), floor)
+		result, err := s.readStore(ctx, storepb.ReadRequest_RANGE, r.Raw, floor)
 		if err != nil {
 			return nil, rpc.ReadError(ctx, err)
 		}
