@@ -318,3 +318,77 @@ func TestMeasuringLargeValuesStaysWithinTheBudget(t *testing.T) {
 		t.Errorf("loads have read %d bytes, and misses %d", m.overhead(), m.uncached.Load())
 	}
 }
+
+// Each read counts fewer keys than the one before, as the pages of a list do.
+func TestHeadOfADrainingQueueIsCached(t *testing.T) {
+	m := newModel()
+	m.fill("p/", 20)
+	c := m.open(Config{Bytes: 1 << 20})
+	head := list("p/")
+	head.Limit = 1
+	for i := range 3 {
+		m.hits(t, c, head)
+		runLoads(t.Context(), c)
+		m.apply(t, c, fmt.Sprintf("p/%04d", i), true)
+	}
+	if c.lacks(head) {
+		t.Error("the queue is not cached")
+	}
+}
+
+func TestEndOfAPolledRangeThatNeverFitsIsCached(t *testing.T) {
+	m, c := crowded()
+	head := list("p")
+	head.Limit = 1
+	tail := list("p")
+	tail.Key = []byte("p99/0098")
+	for range 3 {
+		for _, r := range []*etcdserverpb.RangeRequest{head, tail} {
+			m.hits(t, c, r)
+			runLoads(t.Context(), c)
+		}
+	}
+	if c.lacks(tail) {
+		t.Error("the end of the range is not cached")
+	}
+}
+
+func TestRangeThatHasShrunkIsCached(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel()
+		m.padding = strings.Repeat("v", 1<<20)
+		m.fill("p/", 1)
+		c := m.open(Config{Bytes: 1 << 20})
+		poll := func() {
+			m.hitsTxn(t, c, &etcdserverpb.TxnRequest{Success: opsOf(list("p/"))})
+			runLoads(t.Context(), c)
+		}
+		poll()
+		poll()
+		m.apply(t, c, "p/0000", true)
+		time.Sleep(time.Minute)
+		poll()
+		if c.lacks(list("p/")) {
+			t.Error("the empty range is not cached")
+		}
+	})
+}
+
+// The polls are so rare that each one also causes an unpaid attempt, which must not take their savings.
+func TestLargeFirstValueDoesNotInflateThePrice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newModel()
+		m.fill("p/b", 200)
+		m.padding = strings.Repeat("v", 300_000)
+		m.fill("p/a", 1)
+		c := m.open(Config{Bytes: 64 << 20})
+		for range 20 {
+			m.hitsTxn(t, c, &etcdserverpb.TxnRequest{Success: opsOf(list("p/"))})
+			runLoads(t.Context(), c)
+			time.Sleep(time.Minute)
+		}
+		if c.lacks(list("p/")) {
+			t.Error("the range is not cached")
+		}
+	})
+}

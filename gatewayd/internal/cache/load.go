@@ -41,9 +41,9 @@ type load struct {
 	since moment
 	// size is the room that the span needs, or 0 if that is unknown. reserved is the room that the load holds unfilled.
 	size, reserved int64
-	// budget is the bytes of the misses that pay for the load.
-	budget int64
-	read   Cost
+	// budget is the bytes of the misses that pay for the load. A probe has none, and keeps the span's price in priceMin.
+	budget, priceMin int64
+	read             Cost
 }
 
 // Run loads keys until ctx ends, and returns its error.

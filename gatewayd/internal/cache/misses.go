@@ -26,6 +26,8 @@ const (
 	protectedMin = moment(10 * time.Second / tick)
 	// priceFactor times the bytes of a span pay for measuring it, for loading it, and for an error in their estimate.
 	priceFactor = 3
+	// Once in each probeInterval, a miss tries one batched read at any price, because the span may have shrunk.
+	probeInterval = moment(time.Minute / tick)
 	// loading is the price of a span while its load is queued or runs.
 	loading = math.MaxInt64
 )
@@ -35,7 +37,9 @@ type miss struct {
 	// at and cost describe the last read. A list in pages is one read.
 	at   moment
 	cost Cost
-	// saved is the bytes of the misses since the last load began. A load of an unknown size waits until it reaches price.
+	// page is a hash of the lower bound of the last later page. A page that is read again counts as a read of its own.
+	page uint64
+	// saved is the bytes of the misses that no load has spent. A load of an unknown size waits until it reaches price.
 	saved, price int64
 }
 
@@ -54,7 +58,9 @@ func (c *Cache) Missed(r *etcdserverpb.RangeRequest, cost Cost) {
 	id, now := c.missID(s), c.now()
 	m, missedBefore := c.misses.byID[id]
 	m.saved += cost.bytes
-	if m.cost.keys > 0 && cost.keys > 0 && cost.count <= m.cost.count-m.cost.keys { // a later page of a list
+	page := maphash.String(c.misses.seed, s.Lo)
+	if page != m.page && m.cost.keys > 0 && cost.keys > 0 && cost.count <= m.cost.count-m.cost.keys { // a later page of a list
+		m.page = page
 		m.cost.bytes += cost.bytes
 		m.cost.keys += cost.keys
 		m.cost.hidesSize = m.cost.hidesSize || r.KeysOnly
@@ -64,14 +70,18 @@ func (c *Cache) Missed(r *etcdserverpb.RangeRequest, cost Cost) {
 	cost.hidesSize = r.KeysOnly || r.Revision > 0
 	m.cost.count = max(m.cost.count, cost.count/2) // far fewer keys were those of another span, or are outdated
 	l := &load{Span: s, since: max(1, min(m.at, now-protectedMin)), size: cmp.Or(cost.size(), m.cost.size()), budget: m.saved}
+	if l.size == 0 && m.saved < m.price {
+		l.budget = 0
+		l.priceMin = m.price
+	}
 	queue := c.otherLoads
 	if l.size > 0 && l.size <= smallLoadBytes {
 		queue = c.smallLoads
 	}
-	if missedBefore && m.price != loading && (l.size > 0 || m.saved >= m.price) && cost.keys <= walkKeysMax {
+	if missedBefore && m.price != loading && (l.priceMin == 0 || now/probeInterval > m.at/probeInterval) && cost.keys <= walkKeysMax {
 		select {
 		case queue <- l:
-			m.saved = 0
+			m.saved -= l.budget
 			m.price = loading
 		default:
 		}
@@ -117,7 +127,7 @@ func (c *Cache) loadMissed(ctx context.Context, l *load) error {
 	}
 	m := c.misses.byID[id]
 	m.at = c.now()
-	m.price = price
+	m.price = max(price, l.priceMin)
 	c.rememberLocked(id, m)
 	c.Log.Debug("loading keys into the cache failed; stores serve them", "err", err)
 	return err
@@ -157,7 +167,8 @@ func (c *Cache) measureAndLoad(ctx context.Context, l *load) (price int64, err e
 		}
 		l.read.count += before.keys
 		l.size = max(l.read.size(), memoryOf(l.read.bytes, l.read.count))
-		price = smallLoadBytes + priceFactor*min(capacity, l.read.bytes*l.read.count/max(1, l.read.keys))
+		// The first values may be far larger than the others, so the budget limits the estimate too.
+		price = smallLoadBytes + priceFactor*min(capacity, 2*l.budget, l.read.bytes*l.read.count/max(1, l.read.keys))
 		// A store may refuse all pages because it takes long to count the keys. A scan for each key would be far worse.
 		if err != nil || l.size > capacity || (page.Limit == 1 && l.read.count > walkKeysMax) {
 			return price, cmp.Or(err, errNoRoom)
