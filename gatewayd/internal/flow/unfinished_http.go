@@ -18,6 +18,8 @@ const (
 	fieldBytes = 40
 	// http1Factor is the memory of an HTTP/1 header with the shortest lines, relative to its text.
 	http1Factor = 24
+	// spareBytesMax limits what a body counts for the spare room of its buffer, which grows by doubling.
+	spareBytesMax = 256 << 10
 	// frameBytesMax is the largest HTTP/2 frame. net/http allocates a frame's buffer before the frame arrives.
 	frameBytesMax = 16 << 10
 )
@@ -89,7 +91,7 @@ func NewBody(ctx context.Context, r io.ReadCloser, bytesMax int64) *Body {
 	return b
 }
 
-// Read implements io.Reader. As for gRPC, it counts the bytes that have arrived, without the spare room of their buffer.
+// Read implements io.Reader. It counts the bytes that have arrived, and some spare room.
 func (b *Body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if errors.Is(err, io.EOF) {
@@ -98,7 +100,7 @@ func (b *Body) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.message = min(b.message+int64(n), b.bytesMax)
-	growth := max(b.message-b.counted, 0)
+	growth := max(b.message+min(b.message, spareBytesMax)-b.counted, 0)
 	b.counted += growth
 	b.intake.add(growth)
 	return n, err

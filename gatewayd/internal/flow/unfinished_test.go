@@ -107,7 +107,7 @@ func TestCompleteBodyIsNotCounted(t *testing.T) {
 	io.CopyN(io.Discard, body, mib-1)
 	partial := c.held.Load()
 	io.Copy(io.Discard, body)
-	if partial != mib-1 || c.held.Load() != 0 {
+	if partial != mib-1+spareBytesMax || c.held.Load() != 0 {
 		t.Errorf("the body counts %d bytes before its end, and %d after it", partial, c.held.Load())
 	}
 }
@@ -115,7 +115,7 @@ func TestCompleteBodyIsNotCounted(t *testing.T) {
 func TestUploadsThatFitTheLimitStayConnected(t *testing.T) {
 	const clients = 60
 	u := newUnfinished(clients * mib)
-	text := make([]byte, mib+intakeAllowanceBytes)
+	text := make([]byte, mib+intakeAllowanceBytes-spareBytesMax)
 	for i := 1; i <= clients+1; i++ {
 		server, _ := net.Pipe()
 		c := &intake{Conn: server, limit: u}

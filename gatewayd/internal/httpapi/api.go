@@ -3,15 +3,18 @@ package httpapi
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
@@ -32,8 +35,7 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 	})
 	mux := runtime.NewServeMux(certificate, runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{Marshaler: bounded{
 		Marshaler: &sharedEvents{Marshaler: &runtime.JSONPb{
-			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
-			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
+			MarshalOptions: protojson.MarshalOptions{UseProtoNames: true},
 		}},
 		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax, messageBytesMax: c.MessageBytesMax,
 	}}), runtime.WithForwardResponseOption(flow.HoldJSON), runtime.WithErrorHandler(writeError), runtime.WithStreamErrorHandler(streamStatus))
@@ -87,17 +89,16 @@ type bounded struct {
 	messageBytesMax int64
 }
 
-// NewDecoder implements runtime.Marshaler.
+// NewDecoder implements runtime.Marshaler. The body of each of etcd's routes is a whole message.
 func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 	budget := &budget{r: r}
-	decoder := b.Marshaler.NewDecoder(budget)
+	decoder := json.NewDecoder(budget)
 	return runtime.DecoderFunc(func(v any) error {
 		budget.left, budget.objects = b.bytesMax, b.objectsMax
 		decode := func() error {
-			err := decoder.Decode(v)
+			err := decoder.Decode(&inPlace{v.(proto.Message)})
 			if errors.Is(err, errBodyTooLarge) || errors.Is(err, rpctypes.ErrTooManyOps) {
-				head := decoder.(runtime.DecoderWrapper).Buffered()
-				return b.refuse(io.MultiReader(head, budget.r), err)
+				return b.refuse(io.MultiReader(decoder.Buffered(), budget.r), err)
 			}
 			return err
 		}
@@ -115,6 +116,24 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 		}
 		return err
 	})
+}
+
+// inPlace decodes a message from the buffer of a json.Decoder, which grpc-gateway's decoder would copy first.
+type inPlace struct{ proto.Message }
+
+// largeDecode admits one message above largeDecodeBytes at a time. Decoding takes twice the size of the text, and
+// concurrent uploads tend to finish together.
+var largeDecode sync.Mutex
+
+const largeDecodeBytes = 64 << 10
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (m *inPlace) UnmarshalJSON(text []byte) error {
+	if len(text) > largeDecodeBytes {
+		largeDecode.Lock()
+		defer largeDecode.Unlock()
+	}
+	return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, m.Message)
 }
 
 type budget struct {
