@@ -65,7 +65,7 @@ func (s *Stores) follow(ctx context.Context, r *storepb.FollowRequest) (bus.Feed
 		func(ctx context.Context, member uint64) (bus.Feed, error) { return s.followOne(ctx, member, bound, r) })
 }
 
-// followOne opens the change feed of member's store, for a gateway whose own member is bound. It waits for the first batch,
+// followOne opens the change feed of member's store; bound is the gateway's own member. It waits for the first batch,
 // which shows that the store can serve the feed. The stream ends with ctx, or when the gateway prefers another store.
 func (s *Stores) followOne(ctx context.Context, member, bound uint64, r *storepb.FollowRequest) (bus.Feed, error) {
 	client, err := s.directory.StoreBulk(member)
