@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -105,17 +106,19 @@ func TestGatewaysThatStartTogetherSpreadWithTheirFeeds(t *testing.T) {
 		choose := make(chan struct{})
 		for i := range 7 {
 			g := c.startGateway(t, func(c *gatewayd.Config) { c.Name = fmt.Sprint("added", i) })
+			var chosen atomic.Bool
 			g.calls.observe(func(m any) {
 				_, proposes := m.(*consensuspb.ProposeRequest)
 				if proposes { // no gateway registers before all have chosen
+					chosen.Store(true)
 					<-choose
 				}
 			})
+			eventually(t, "the gateway has chosen a member", chosen.Load)
 			gateways = append(gateways, g)
 		}
-		time.Sleep(500 * time.Millisecond)
 		close(choose)
-		time.Sleep(15 * time.Second)
+		time.Sleep(15 * time.Second) // simulated; the spread must be reached by then, and must last
 		bound := map[uint64]int{}
 		feeds := map[string]int{}
 		for _, g := range gateways {

@@ -46,7 +46,7 @@ func (f *fleet) proxiedClient(g *gateway) *clientv3.Client {
 }
 
 func TestClientv3BehindAProxySurvives(t *testing.T) {
-	const outage = 5 * time.Second // below the request timeout
+	const outage = 5 * time.Second // simulated, and below the request timeout
 	for name, disturb := range map[string]func(*testing.T, *gateway){
 		"the age limit": func(*testing.T, *gateway) { time.Sleep(2 * connectionAge) },
 		"an outage": func(t *testing.T, g *gateway) {
@@ -68,8 +68,9 @@ func TestClientv3BehindAProxySurvives(t *testing.T) {
 				check(t, err)
 				held, err := client.Grant(f.ctx, 30)
 				check(t, err)
-				must(client.KeepAlive(f.ctx, held.ID))
-				time.Sleep(time.Second)
+				renewals, err := client.KeepAlive(f.ctx, held.ID)
+				check(t, err)
+				<-renewals
 				disturb(t, g)
 				ctx := within(t, 4*outage)
 				var calls sync.WaitGroup
