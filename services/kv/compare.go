@@ -9,7 +9,8 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
 
-// Holds reports whether all comparisons of a transaction are true.
+// Holds reports whether all comparisons of a transaction are true. If src has a method WithoutValues() Source, the
+// comparisons that need no values read its result.
 func Holds(src Source, all []*etcdserverpb.Compare) (bool, error) {
 	for _, c := range all {
 		ok, err := holds(src, c)
@@ -20,9 +21,11 @@ func Holds(src Source, all []*etcdserverpb.Compare) (bool, error) {
 	return true, nil
 }
 
-// holds tells whether a compare is true: for every key of its range, or for a
-// missing key if there is none.
+// holds reports whether a comparison is true for every key of its range. An empty range counts as one missing key.
 func holds(src Source, c *etcdserverpb.Compare) (bool, error) {
+	if s, ok := src.(interface{ WithoutValues() Source }); ok && c.GetTarget() != etcdserverpb.Compare_VALUE {
+		src = s.WithoutValues()
+	}
 	lo, hi, single := Bounds(c.GetKey(), c.GetRangeEnd())
 	if single {
 		it, err := src.Get(lo)

@@ -141,11 +141,15 @@ func (r *Ranged) gather(src Source, lo, hi []byte, limit, bytesMax int) error {
 	return err
 }
 
-// sort collects the whole range, and applies the filters, the order and the limit. It then gets the values that
-// Ascend has omitted.
+// sort visits the whole range, and applies the filters, the order and the limit. It then gets the values that Ascend
+// has omitted. Only a sort by key may drop items early, because the order of equal items depends on all others, as in etcd.
 func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte, bytesMax int) error {
+	lastKeys := req.Limit > 0 && req.SortTarget == etcdserverpb.RangeRequest_KEY && req.SortOrder == etcdserverpb.RangeRequest_DESCEND
 	err := src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
 		r.Count++
+		if half := len(r.Items) / 2; lastKeys && int64(half) > req.Limit {
+			r.Items = slices.Delete(r.Items, 0, half)
+		}
 		if passes(req, it) {
 			r.Items = append(r.Items, *it)
 		}
@@ -188,25 +192,25 @@ func sortItems(src Source, req *etcdserverpb.RangeRequest, items []keyspace.Item
 		case err != nil:
 			return 0 // equal items need one more pass at most
 		case descending:
-			return compare(&b, &a)
+			return compare(b, a)
 		}
-		return compare(&a, &b)
+		return compare(a, b)
 	})
 	return err
 }
 
-func comparer(target etcdserverpb.RangeRequest_SortTarget) func(a, b *keyspace.Item) int {
+func comparer(target etcdserverpb.RangeRequest_SortTarget) func(a, b keyspace.Item) int {
 	switch target {
 	case etcdserverpb.RangeRequest_VERSION:
-		return func(a, b *keyspace.Item) int { return cmp.Compare(a.Version, b.Version) }
+		return func(a, b keyspace.Item) int { return cmp.Compare(a.Version, b.Version) }
 	case etcdserverpb.RangeRequest_CREATE:
-		return func(a, b *keyspace.Item) int { return cmp.Compare(a.Create, b.Create) }
+		return func(a, b keyspace.Item) int { return cmp.Compare(a.Create, b.Create) }
 	case etcdserverpb.RangeRequest_MOD:
-		return func(a, b *keyspace.Item) int { return cmp.Compare(a.Mod, b.Mod) }
+		return func(a, b keyspace.Item) int { return cmp.Compare(a.Mod, b.Mod) }
 	case etcdserverpb.RangeRequest_VALUE:
-		return func(a, b *keyspace.Item) int { return bytes.Compare(a.Value, b.Value) }
+		return func(a, b keyspace.Item) int { return bytes.Compare(a.Value, b.Value) }
 	default:
-		return func(a, b *keyspace.Item) int { return bytes.Compare(a.Key, b.Key) }
+		return func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) }
 	}
 }
 

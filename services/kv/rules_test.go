@@ -209,6 +209,26 @@ func TestEachOptionOfARange(t *testing.T) {
 	}
 }
 
+func TestLastKeysNeedNoCopyOfTheRange(t *testing.T) {
+	var src sorted
+	for keys := int64(1); keys <= 100; keys++ {
+		src = append(src, keyspace.Item{Key: []byte{byte(keys)}, Mod: keys, Version: 1})
+		for limit := int64(1); limit <= 4; limit++ {
+			const passingMax = 90
+			request := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, SortOrder: pb.RangeRequest_DESCEND, Limit: limit, MaxModRevision: passingMax}
+			r, err := Range(src, request, 0)
+			if err != nil || r.Count != keys || r.More != (keys > limit) || int64(len(r.Items)) != min(keys, limit) || cap(r.Items) > 20 {
+				t.Fatalf("the last %d of %d keys: %+v with room for %d, %v", limit, keys, r, cap(r.Items), err)
+			}
+			for i, it := range r.Items {
+				if it.Mod != min(keys, passingMax)-int64(i) {
+					t.Fatalf("the last %d of %d keys: %+v", limit, keys, r.Items)
+				}
+			}
+		}
+	}
+}
+
 // unreadable fails every read that begins at the key b.
 type unreadable struct{ withoutValues }
 
