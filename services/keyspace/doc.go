@@ -7,7 +7,8 @@
 // "not known". Callers therefore never wait for the cache, and dropping it only costs time.
 //
 // Without a value cache, a keyspace holds whole values. A store's keyspace holds the metadata of its keys, and has a separate
-// cache for short values (values.go). The store reads all other values from its files, through the page cache.
+// cache for the short values that are read or were just written (values.go). The store reads all other values from its
+// files, through the page cache.
 //
 // # States
 //
@@ -15,10 +16,10 @@
 //     writes continue. Ranges below the cursor are already known. Deleted keys are remembered, so that the
 //     warm-up does not bring them back. Counts are known immediately if an earlier process saved its Blocks.
 //  2. Complete. Every key, range and count is known.
-//  3. Partial. When the budget is exhausted, the ordered index is dropped permanently. Single keys stay
+//  3. Partial. When the budget is exhausted, the ordered index is dropped. Single keys stay
 //     cached while there is room, and keys that the source does not have yet always stay. A sparse index
 //     remains, with the first key and the size of each block of a few hundred keys. Counting a range then
-//     only requires a scan of the blocks at its two ends.
+//     only requires a scan of the blocks at its two ends. When the keys fit again, Renew returns to state 1.
 //
 // # Invariants
 //

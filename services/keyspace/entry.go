@@ -42,6 +42,7 @@ func (s *state) item(e *entry) Item {
 		var cached bool
 		value, cached = s.values.get(e.place)
 		it.ValueOmitted = !cached
+		it.OmittedBytes = uint32(e.place.length()) - uint32(len(value))
 	}
 	both := append(append(make([]byte, 0, len(key)+len(value)), key...), value...)
 	if len(key) > 0 {

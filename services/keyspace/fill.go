@@ -26,6 +26,9 @@ func (k *Keyspace) fill(items []Item, at int64) bool {
 		}
 		return s.count(len(items), bound{next, true}, at)
 	}
+	if at < s.began {
+		return false
+	}
 	for i := range items {
 		if s.items.find(text(items[i].Key)) == nil {
 			s.enter(&items[i])
@@ -41,7 +44,7 @@ func (k *Keyspace) fill(items []Item, at int64) bool {
 func (k *Keyspace) Expect(keys int64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if keys*entryBytes > k.config.BudgetBytes && !k.mu.partial() {
+	if keys*entryBytes > k.mu.budget && !k.mu.partial() {
 		k.mu.giveUp(k.config.indexBlock)
 	}
 }
@@ -60,12 +63,14 @@ func (k *Keyspace) Cursor() []byte {
 	return []byte(k.mu.cursor)
 }
 
-// Filled says that there was no key at or above Cursor at a revision. False as
-// for Fill.
+// Filled ends the warm-up, because no key was at or above Cursor at a revision. It returns false like Fill.
 func (k *Keyspace) Filled(at int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s := &k.mu.state
+	if at < s.began {
+		return false
+	}
 	if s.partial() && !s.filled && !s.count(0, bound{}, at) {
 		return false
 	}
@@ -88,20 +93,24 @@ func (s *state) count(n int, to bound, at int64) bool {
 	return true
 }
 
-// giveUp makes the keyspace partial: the order goes, its counts stay.
+// giveUp makes the keyspace partial. It replaces the order with an index of its counts.
 func (s *state) giveUp(block int) {
 	if s.saved != nil {
 		s.index, s.saved, s.filled = s.saved, nil, true
 	} else {
 		s.index = newIndex(block, s.order, s.filled, s.cursor)
 	}
+	s.needed = 0
 	for e := range s.order.ascend("", bound{}, true) {
+		if e.exists() {
+			s.needed += s.cost(e)
+		}
 		s.evictable.Push(e.id)
 	}
 	s.order, s.stale = nil, nil
 }
 
-// Crowded receives when Overfull has something to tell.
+// Crowded receives when Overfull or Renew has work.
 func (k *Keyspace) Crowded() <-chan struct{} { return k.crowded }
 
 // Overfull names a block of a partial keyspace that many keys were created in:

@@ -3,6 +3,7 @@ package keyspace
 import (
 	"sync"
 
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/internal/fifo"
 )
 
@@ -27,10 +28,15 @@ const (
 	fillChunk = 128
 )
 
+// shareBytesMax limits each size of a Config. The simulation lowers it.
+var shareBytesMax int64 = entriesMax / 2 * entryBytes
+
 // Config of a Keyspace. Zero fields take the defaults.
 type Config struct {
 	// BudgetBytes bounds Bytes(), but for what is pinned.
 	BudgetBytes int64
+	// BorrowedBytes is added to BudgetBytes as long as all keys fit. Renew frees that memory when they do not.
+	BorrowedBytes int64
 	// ValueCacheBytes, if not 0, is the size of a cache for short values, in addition to BudgetBytes. The keyspace
 	// then holds no other values, and readers must check Item.ValueOmitted.
 	ValueCacheBytes int64
@@ -53,6 +59,8 @@ type Item struct {
 	Lease   int64
 	// ValueOmitted is true if the key has a value that only the source holds. See Config.ValueCacheBytes.
 	ValueOmitted bool
+	// OmittedBytes is the length of that value.
+	OmittedBytes uint32
 }
 
 // Exists tells whether the key is there.
@@ -74,6 +82,9 @@ type state struct {
 	revision  int64
 	committed int64
 	bytes     int64
+	budget    int64
+	// needed is a lower bound of the budget that all existing keys of a partial keyspace would take.
+	needed int64
 	// paused is true between two steps of a command. Nothing is known then.
 	paused bool
 
@@ -93,6 +104,7 @@ type state struct {
 	forgotten int64
 
 	filled bool
+	began  int64    // the lowest revision that Fill accepts
 	cursor string   // all keys below were filled
 	stale  []string // keys that went, to be buried when the fill is over
 
@@ -109,7 +121,8 @@ func New(c Config) *Keyspace {
 	if c.BudgetBytes <= 0 {
 		c.BudgetBytes = BudgetBytesDefault
 	}
-	c.BudgetBytes = min(c.BudgetBytes, entriesMax*entryBytes)
+	c.BudgetBytes = min(c.BudgetBytes, shareBytesMax)
+	c.BorrowedBytes = min(c.BorrowedBytes, shareBytesMax)
 	if c.RecentMax <= 0 {
 		c.RecentMax = RecentMaxDefault
 	}
@@ -119,7 +132,7 @@ func New(c Config) *Keyspace {
 	k := &Keyspace{config: c, crowded: make(chan struct{}, 1)}
 	k.writer.k = k
 	if c.ValueCacheBytes > 0 {
-		k.mu.values = newValueCache(c.ValueCacheBytes)
+		k.mu.values = newValueCache(min(c.ValueCacheBytes, shareBytesMax))
 	}
 	k.Reset()
 	return k
@@ -129,8 +142,13 @@ func New(c Config) *Keyspace {
 func (k *Keyspace) Reset() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	k.mu.state = k.emptyState()
+}
+
+func (k *Keyspace) emptyState() state {
 	items := newTable()
-	k.mu.state = state{
+	return state{
+		budget:  k.config.BudgetBytes + k.config.BorrowedBytes,
 		items:   items,
 		values:  k.mu.values,
 		order:   &order{entries: items},
@@ -155,7 +173,7 @@ func (k *Keyspace) Complete() bool {
 
 func (s *state) complete() bool { return s.filled && !s.partial() }
 
-// Partial reports whether the budget was spent. Fill then needs no values. Only Reset ends that state.
+// Partial reports whether the budget was spent. Fill then needs no values. Reset and Renew end that state.
 func (k *Keyspace) Partial() bool {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -167,7 +185,7 @@ func (k *Keyspace) Bytes() int64 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	if c := k.mu.values; c != nil {
-		return k.mu.bytes + min(int64(c.end), int64(len(c.ring)))
+		return k.mu.bytes + int64(min(c[ringWritten].end, c[ringWritten].size)+min(c[ringRead].end, c[ringRead].size))
 	}
 	return k.mu.bytes
 }
@@ -292,23 +310,26 @@ func (k *Keyspace) Committed(revision int64) {
 	}
 }
 
-// evictSome tells whether it should go on, once readers have had their turn.
+// evictSome does one step of Committed under the lock, and reports whether another step is needed.
 func (k *Keyspace) evictSome(committed int64) (more bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	s := &k.mu.state
 	s.committed = max(s.committed, committed)
 	s.spend(&k.config)
-	if s.triesOwed -= evictTries; s.triesOwed <= 0 || s.bytes <= k.config.BudgetBytes {
+	if k.renewable() {
+		clock.Wake(s.crowded)
+	}
+	s.triesOwed -= evictTries
+	if s.triesOwed <= 0 || s.bytes <= s.budget {
 		s.triesOwed = 0
 	}
 	return s.triesOwed > 0
 }
 
-// spend keeps within the budget: it first gives the order up, then evicts what
-// the engine has and nobody asked for lately.
+// spend enforces the budget. It first drops the order, and then evicts unused entries that the source has.
 func (s *state) spend(c *Config) {
-	budget := c.BudgetBytes
+	budget := s.budget
 	if s.bytes <= budget {
 		return
 	}

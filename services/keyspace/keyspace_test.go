@@ -62,6 +62,7 @@ func TestModel(t *testing.T) {
 			"count":    func(rt *rapid.T) { r.count(rt, key) },
 			"fill":     r.fillSome,
 			"split":    r.split,
+			"renew":    r.renew,
 			"save":     r.save,
 			"commit":   func(rt *rapid.T) { r.pinned = r.h.rev; r.k.Committed(r.pinned) },
 			"complete": r.complete,
@@ -71,7 +72,8 @@ func TestModel(t *testing.T) {
 
 func newRun(rt *rapid.T, key *rapid.Generator[string]) *run {
 	r := &run{budget: rapid.SampledFrom([]int64{1 << 40, 1 << 40, 3 * entryBytes, 20 * entryBytes, 60 * entryBytes}).Draw(rt, "budget")}
-	r.k = New(Config{BudgetBytes: r.budget, RecentMax: rapid.IntRange(1, 20).Draw(rt, "recent"), indexBlock: 4})
+	borrowed := r.budget * rapid.Int64Range(0, 2).Draw(rt, "thirds") / 3
+	r.k = New(Config{BudgetBytes: r.budget - borrowed, BorrowedBytes: borrowed, RecentMax: rapid.IntRange(1, 20).Draw(rt, "recent"), indexBlock: 4})
 	r.h = history{states: make(map[int64]map[string]Item), now: make(map[string]Item)}
 	r.start = rapid.Int64Range(1, 100).Draw(rt, "start")
 	for _, k := range rapid.SliceOfDistinct(key, rapid.ID[string]).Draw(rt, "existing") {
@@ -266,6 +268,11 @@ func (r *run) fillSome(rt *rapid.T) {
 	if !taken && at == r.h.rev {
 		rt.Fatal("refused what there is now")
 	}
+}
+
+func (r *run) renew(*rapid.T) {
+	r.k.Renew()
+	r.filled = r.k.Settled()
 }
 
 // split cuts a block that is too long, as the engine's keys say.

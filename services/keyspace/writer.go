@@ -81,6 +81,7 @@ func (w *Writer) Delete(key []byte, revision int64) {
 // remember counts the create or delete of a key and adds it to the recent changes, whose oldest ones make room.
 func (s *state) remember(changed *entry, delta int, revision int64) {
 	key := s.items.key(changed)
+	s.needed += int64(delta * (entryBytes + len(key)))
 	if s.saved != nil {
 		s.saved.add(key, delta)
 	}
@@ -122,11 +123,11 @@ func (s *state) bury(e *entry) {
 	s.items.remove(e)
 }
 
-// Learn keeps what the engine said about a key that Get did not know, so that
-// the next Get does, if there is room.
+// Learn adds an item that the source has returned since the last Committed, for a key that Get did not know. It ignores
+// the item if the key may have changed since.
 func (w *Writer) Learn(it Item) {
 	s := &w.k.mu.state
-	if it.Exists() && s.items.find(text(it.Key)) == nil {
+	if it.Exists() && s.forgotten <= s.committed && s.items.find(text(it.Key)) == nil {
 		s.enter(&it)
 	}
 }

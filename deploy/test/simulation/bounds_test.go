@@ -20,6 +20,8 @@ var (
 	writebackBytes int64
 	//go:linkname previewChangesMax github.com/quartet-kv/quartet/stored/internal/leasefeed.previewChangesMax
 	previewChangesMax int
+	//go:linkname shareBytesMax github.com/quartet-kv/quartet/services/keyspace.shareBytesMax
+	shareBytesMax int64
 )
 
 // apply sets the limits for the whole process. No daemon may have started.
@@ -31,6 +33,7 @@ func (b bounds) apply() {
 	lower("cacheCommittedBytes", &cacheCommittedBytes, b.CacheCommittedBytes)
 	lower("writebackBytes", &writebackBytes, b.WritebackBytes)
 	lower("previewChangesMax", &previewChangesMax, b.PreviewChanges)
+	lower("shareBytesMax", &shareBytesMax, b.KeyspaceShareBytes)
 }
 
 // lower sets a limit, unless value is 0. The linker accepts a name that does not exist, and the limit is then 0.

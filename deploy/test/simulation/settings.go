@@ -95,7 +95,7 @@ type settings struct {
 // bounds replace limits that have no flag (bounds_test.go). A limit keeps its value if its field is 0.
 type bounds struct {
 	Leaderships, StatedLeaderships, Disputes, PreviewChanges int
-	WritebackBytes, CacheCommittedBytes                      int64
+	WritebackBytes, CacheCommittedBytes, KeyspaceShareBytes  int64
 	TruncateEntries                                          uint64
 }
 
@@ -184,6 +184,7 @@ func (s *settings) chooseLimits(r *rand.Rand) {
 	s.Bounds = bounds{
 		Leaderships: pick(r, 0, 4, 8, 16), StatedLeaderships: pick(r, 0, 2), Disputes: pick(r, 0, 1), PreviewChanges: pick(r, 0, 1),
 		WritebackBytes: pick[int64](r, 0, 512, 4*kib, 4*kib), CacheCommittedBytes: pick[int64](r, 0, kib), TruncateEntries: pick[uint64](r, 0, 1),
+		KeyspaceShareBytes: pick[int64](r, 0, kib, 2*kib, 4*kib),
 	}
 }
 

@@ -1,0 +1,117 @@
+package keyspace
+
+import (
+	"strings"
+	"testing"
+)
+
+// borrowing returns a complete keyspace with room for 100 keys of 6 bytes, and for 900 more while all keys fit.
+func borrowing() *Keyspace {
+	const key = entryBytes + 6
+	k := New(Config{BudgetBytes: 100 * key, BorrowedBytes: 900 * key, ValueCacheBytes: 1 << 10})
+	k.Begin().Commit(1)
+	k.Filled(1)
+	return k
+}
+
+// maintain does what a store does after a write: it calls Renew if the keyspace asks for it.
+func maintain(k *Keyspace) {
+	k.Committed(k.Revision())
+	select {
+	case <-k.Crowded():
+		k.Renew()
+	default:
+	}
+}
+
+func TestOrderReturnsWhenTheKeysFitAgain(t *testing.T) {
+	for name, excess := range map[string]func(*Keyspace) batch{
+		"many keys": func(k *Keyspace) batch { return putBatch(k, "z", 5000) },
+		"long keys": func(k *Keyspace) batch { return putBatch(k, strings.Repeat("z", 10_000), 10) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			k := borrowing()
+			kept := putBatch(k, "a", 700)
+			margin := putBatch(k, "b", 300)
+			maintain(k)
+			if !k.Complete() {
+				t.Fatal("the keys do not use the borrowed memory")
+			}
+			extra := excess(k)
+			maintain(k)
+			if !k.Partial() || len(k.mu.items.slabs) > 0 || k.mu.budget != k.config.BudgetBytes {
+				t.Fatalf("too many keys leave %d slabs and a budget of %d", len(k.mu.items.slabs), k.mu.budget)
+			}
+			extra.delete(k)
+			maintain(k)
+			if !k.Settled() {
+				t.Fatal("a keyspace at its limit warms up again")
+			}
+			margin.delete(k)
+			maintain(k)
+			now := k.Revision()
+			if n := k.Count(nil, nil, 0).N; k.Settled() || n != int64(len(kept)) {
+				t.Fatalf("after the deletes: Settled = %t, with %d keys", k.Settled(), n)
+			}
+			outdated := k.Fill(margin, now-1) || k.Filled(now-1)
+			if outdated {
+				t.Fatal("the warm-up accepts a revision from before its start")
+			}
+			k.Fill(kept, now)
+			k.Filled(now)
+			if !k.Complete() {
+				t.Error("the order has not returned")
+			}
+		})
+	}
+}
+
+func TestFailedWarmUpIsNotRepeated(t *testing.T) {
+	k := borrowing()
+	short := putBatch(k, "a", 2000)
+	long := putBatch(k, strings.Repeat("z", 10_000), 20)
+	k.mu.needed = 0 // as after a start, which knows only the number of keys
+	short.delete(k)
+	maintain(k)
+	if k.Settled() {
+		t.Fatal("no warm-up has begun")
+	}
+	k.Fill(long, k.Revision())
+	maintain(k)
+	maintain(k)
+	if !k.Partial() || !k.Settled() {
+		t.Errorf("Partial = %t and Settled = %t", k.Partial(), k.Settled())
+	}
+}
+
+func TestRenewWaitsForTheSourceAndForTheEndOfACommand(t *testing.T) {
+	k := borrowing()
+	items := putBatch(k, "a", 2000)
+	k.Renew()
+	_, _, known := k.Get(items[0].Key)
+	if !known {
+		t.Error("Renew has dropped a key that the source lacks")
+	}
+	w := k.Begin()
+	w.Delete(items[0].Key, 3)
+	w.Pause(3)
+	k.Renew()
+	if n := k.Count(nil, nil, 0).N; n != 0 {
+		t.Errorf("a reader counts %d keys within a command", n)
+	}
+}
+
+func TestLearnDoesNotReviveAForgottenKey(t *testing.T) {
+	k := New(Config{BudgetBytes: 10 * Cost(6, 256), RecentMax: 1})
+	k.Filled(0)
+	read := putBatch(k, "a", 1)
+	k.Committed(1)
+	read.delete(k)
+	putBatch(k, "b", 20) // the keyspace forgets the delete, and then becomes partial
+	w := k.Begin()
+	w.Learn(read[0])
+	it, _ := w.Get(read[0].Key)
+	if it.Exists() {
+		t.Error("the deleted key exists")
+	}
+}
