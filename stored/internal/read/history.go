@@ -220,13 +220,13 @@ func (h *historian) event(c row.Change, revision int64, at engine.Stamp) (event 
 // previous returns the key-value that a change at a stamp has replaced. put is empty for a delete.
 func (h *historian) previous(key []byte, put *keyspace.Item, at engine.Stamp) ([]byte, error) {
 	rows, rowKey := h.server.state.Rows, row.Key(key)
-	if put.Exists() { // the version number identifies the right predecessor
+	if put.Exists() && !rows.IndexFitsCache() { // the version number identifies the right predecessor
 		value := rows.GetUnverified(rowKey, at-1)
 		if prev, err := kv.Parse(value); err == nil && prev.Create == put.Create && prev.Version == put.Version-1 {
 			return value, nil
 		}
 	}
-	value, _, err := rows.Get(rowKey, at-1)
+	value, _, err := rows.GetReplaced(rowKey, at-1)
 	// A compaction at this very revision removes the previous version, but not the event.
 	if errors.Is(err, engine.ErrNotFound) || errors.Is(err, rowstore.ErrPurged) {
 		return nil, nil

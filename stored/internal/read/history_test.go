@@ -65,6 +65,7 @@ func (c chunks) Send(m *storepb.HistoryChunk) error { c.each(m); return nil }
 func TestWhoRestsWhileReadingHistory(t *testing.T) {
 	const revisions, far = 5000, 1_000_000
 	disk := rowstoretest.Memory(t).WithDefaultSizes()
+	disk.Config.LookupBytes = 1 // the index exceeds the block cache, so each event needs the engine
 	disk.WrapIndex(func(e engine.Engine) engine.Engine { return slowEngine{e} })
 	rows := disk.Open(t)
 	for revision := int64(0); revision <= revisions; revision++ { // each event has a previous version
@@ -198,6 +199,7 @@ func TestSlowHistoryReportsProgressWithinARevision(t *testing.T) {
 	const keys, stall = 40, 100 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		disk := rowstoretest.Memory(t)
+		disk.Config.LookupBytes = 1
 		disk.WrapIndex(func(e engine.Engine) engine.Engine { return coldEngine{e, stall} })
 		s := newRecorded(t, disk)
 		for i := range keys {
@@ -251,6 +253,10 @@ func TestHistoryHasPreviousValuesWhereverTheyAreStored(t *testing.T) {
 	s.disk.DropIndex(t)
 	s.Store = applytest.Load(t, s.disk.Open(t))
 	check()
+	s.disk.Config.LookupBytes = 1
+	s.Store = applytest.Load(t, s.disk.Open(t))
+	s.churn(100, 100)
+	check() // in the write buffer, and in an index that exceeds the block cache
 }
 
 func TestHistoryOfARevisionWithManyParts(t *testing.T) {

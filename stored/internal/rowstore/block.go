@@ -187,6 +187,8 @@ type view struct {
 	// the buffers, of which the newest comes first.
 	indexed uint64
 	buffers []*buffer
+	// later is a lower bound of the stamps of the records from indexed on.
+	later engine.Stamp
 	// head is the length up to which the index holds keys unchanged. Only a rebuild changes it.
 	head longkey.Head
 }

@@ -42,6 +42,7 @@
 // A verified block also yields a lookup table with 16 bytes for each existing key: a hash of the key
 // and the address of its newest version. With that table, a point read does not use the engine, and
 // a read of an absent key does no I/O at all. A range passes over a block whose table is empty.
+// Reads of old versions and short ranges keep their verified blocks in a cache (blockcache.go).
 //
 // # Purging
 //

@@ -2,6 +2,7 @@ package rowstore
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"hash/maphash"
 
@@ -39,7 +40,7 @@ func (s *Store) GetInto(buf, key []byte, at engine.Stamp) ([]byte, engine.Stamp,
 	}
 	value, stamp, err := s.getNewest(buf, key, at)
 	if errors.Is(err, errNotNewest) {
-		value, stamp, err = s.getByIterator(key, at)
+		return s.GetReplaced(key, at)
 	}
 	if at < s.floors.Load().of(key) { // after the read, which a purge may have overtaken
 		return nil, 0, ErrPurged
@@ -86,7 +87,7 @@ func (s *Store) lookUp(v *view, key []byte, hash uint64) (lookupResult, error) {
 	if found, ok := b.lookup.find(b, hash); ok {
 		return found, nil
 	}
-	entries, err := s.entriesOf(v, i)
+	entries, err := s.verifyCurrent(v, i)
 	if errors.Is(err, errStale) {
 		err = errNotNewest
 	}
@@ -116,27 +117,25 @@ func (s *Store) readVersion(buf []byte, seq uint64, key []byte, at engine.Stamp)
 	return append(buf[:0], record.Value...), engine.Stamp(record.Stamp), nil
 }
 
-func (s *Store) getByIterator(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
+// GetReplaced is Get for a key that probably has a newer version, which it does not read.
+func (s *Store) GetReplaced(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	short := s.head.Short(key)
 	it := s.walk(engine.IterOptions{Lower: short, Upper: successor(short), At: at})
 	defer it.Close()
-	if it.Next() && len(it.Row().Value) > 0 {
-		return it.Row().Value, it.Row().Stamp, nil
+	found := it.Next() && len(it.Row().Value) > 0
+	switch {
+	case at < s.floors.Load().of(key): // after the read, which a purge may have overtaken
+		return nil, 0, ErrPurged
+	case !found:
+		return nil, 0, cmp.Or(it.Err(), engine.ErrNotFound)
 	}
-	if err := it.Err(); err != nil {
-		return nil, 0, err
-	}
-	return nil, 0, engine.ErrNotFound
+	return it.Row().Value, it.Row().Stamp, nil
 }
 
-// GetUnverified returns some version of key at or below a stamp, or nil. It is faster than Get for
-// an old version. The value is intact, but only the engine vouches that it is the newest such
-// version, so the caller must be able to recognize the right one.
-func (s *Store) GetUnverified(key []byte, at engine.Stamp) []byte {
-	value, _, err := s.getNewest(nil, key, at)
-	if !errors.Is(err, errNotNewest) {
-		return value
-	}
+// GetUnverified returns some version of key at or below a stamp, or nil. It is faster than GetReplaced if the key's
+// block is not cached. The value is intact, but only the engine vouches that it is the newest such version, so the
+// caller must be able to recognize the right one.
+func (s *Store) GetUnverified(key []byte, at engine.Stamp) (value []byte) {
 	short := s.head.Short(key)
 	for _, b := range s.view.Load().buffers {
 		if e, ok := b.first(before(short, at)); ok && bytes.Equal(e.key, short) {

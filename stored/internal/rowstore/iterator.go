@@ -167,6 +167,7 @@ type cursor struct {
 
 	existingOnly bool    // leaves out tombstones
 	merged       []entry // memory for step
+	steps        int
 }
 
 func (s *Store) newCursor(opts engine.IterOptions) cursor {
@@ -231,18 +232,27 @@ func (c *cursor) advance() error {
 // an existing key until the next compaction. Their lookup tables are empty, and save later cursors from reading them.
 func (c *cursor) entriesOf(v *view, i int) ([]entry, error) {
 	b := v.blocks[i]
-	if !c.existingOnly {
-		return c.store.entriesOf(v, i)
-	}
-	if b.lookup.allDeleted(b, c.opts.At) {
+	if c.existingOnly && b.lookup.allDeleted(b, c.opts.At) {
 		return nil, nil
 	}
-	entries, err := c.store.entriesOf(v, i)
+	c.steps++
+	known, ok := c.store.cache.get(b, c.opts.At)
+	if ok {
+		return known, nil
+	}
+	entries, err := c.store.verifyCurrent(v, i)
+	if err != nil {
+		return nil, err
+	}
+	if c.steps <= cachedStepsMax {
+		c.store.cache.add(verifiedBlock{b, entries, v.later}, c.store.blockCacheBytes())
+	}
 	exists := false
-	if eachNewest(b, entries, func(e *entry) { exists = exists || e.size > 0 }); err == nil && !exists {
+	eachNewest(b, entries, func(e *entry) { exists = exists || e.size > 0 })
+	if !exists {
 		c.store.makeLookup(b, entries)
 	}
-	return entries, err
+	return entries, nil
 }
 
 // takeBuffered adds the entries of a buffer up to end, and returns an earlier end if they are too many.

@@ -82,10 +82,10 @@ func eachNewest(b *block, entries []entry, each func(*entry)) {
 	}
 }
 
-// makeLookup makes the table of a block from all its entries.
+// makeLookup makes the table of a block from all its entries. Deleted keys take no room in it.
 func (s *Store) makeLookup(b *block, entries []entry) {
 	keys, deleted := 0, engine.Stamp(0)
-	eachNewest(b, entries, func(*entry) { keys++ })
+	eachNewest(b, entries, func(e *entry) { keys += int(min(e.size, 1)) })
 	addresses := slices.Grow([]address(nil), keys)
 	eachNewest(b, entries, func(e *entry) {
 		if e.size == 0 {
@@ -135,8 +135,9 @@ func (s *Store) updateLookup(old *block, end uint64, added []entry) {
 	s.lookupBytes.Add(l.bytes() - was)
 }
 
-// dropLookup frees a table.
+// dropLookup frees the table and the cached entries of a block.
 func (s *Store) dropLookup(l *lookup) {
+	s.cache.remove(l)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s.lookupBytes.Add(-l.bytes())

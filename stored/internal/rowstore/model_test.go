@@ -292,6 +292,13 @@ func (f *fixture) checkGet(key []byte, at engine.Stamp) error {
 	if want := f.get(string(key), at); (err == nil) != exists(want) || err == nil && (!bytes.Equal(value, want.Value) || stamp != want.Stamp) {
 		f.t.Fatalf("Get %.20q at %d returned %d bytes at %d and %v, want %s", key, at, len(value), stamp, err, describe([]engine.Row{want}))
 	}
+	replaced, _, replacedErr := f.store.GetReplaced(key, at)
+	if replacedErr != nil && !errors.Is(replacedErr, engine.ErrNotFound) {
+		return replacedErr
+	}
+	if !bytes.Equal(replaced, value) {
+		f.t.Fatalf("GetReplaced %.20q at %d returned %d bytes, want %d", key, at, len(replaced), len(value))
+	}
 	if got := f.store.GetUnverified(key, at); err == nil && !f.lying && !isHistory(key) && !bytes.Equal(got, value) && f.store.Err() == nil {
 		f.t.Fatalf("GetUnverified %.20q at %d returned %d bytes, want %d", key, at, len(got), len(value))
 	}

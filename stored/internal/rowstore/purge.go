@@ -97,6 +97,7 @@ func (p *purge) step(to *bound) (*bound, error) {
 				return nil, err
 			}
 			b = p.raise(b, entries)
+			s.cache.remove(b.lookup)
 		}
 		purged = p.appendOrJoin(purged, b)
 	}

@@ -66,7 +66,7 @@ type Config struct {
 
 	// BufferBytes is the size of the write buffer at which Full returns true.
 	BufferBytes int64
-	// LookupBytes limits the lookup tables. Beyond it, a point read may have to verify a block.
+	// LookupBytes limits the lookup tables and the block cache. Beyond it, a point read may have to verify a block.
 	LookupBytes int64
 	// SegmentBytes is the uncompressed size of a segment.
 	SegmentBytes int64
@@ -128,7 +128,7 @@ type Store struct {
 	bookkeepingEnd uint64
 
 	readers     sync.Pool // of *segment.Reader
-	recent      recentBlocks
+	cache       blockCache
 	lookupBytes atomic.Int64
 	evicting    sync.Mutex
 
@@ -205,6 +205,7 @@ func openOn(c Config, log *segment.Log) (*Store, error) {
 	c.SegmentBytes = cmp.Or(c.SegmentBytes, segment.DefaultBytes)
 	s := &Store{config: c, log: log, seed: maphash.MakeSeed(), failed: make(chan struct{})}
 	s.buffer = newBuffer(s.seed)
+	s.cache.blocks = make(map[*lookup]verifiedBlock)
 	if err := s.openIndex(); err != nil {
 		return nil, err
 	}

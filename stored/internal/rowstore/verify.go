@@ -6,45 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
-
-// recentBlocksMax is the number of verified blocks that are kept for the next reader.
-const recentBlocksMax = 16
 
 // keyChunkBytes is the size of the allocations that hold the keys of a verified block.
 const keyChunkBytes = 4 << 10
 
 // errStale means that a block was replaced while it was read. The reader takes a new view.
 var errStale = errors.New("rowstore: the block has changed")
-
-// recentBlocks saves a paginated range, and the count that follows it, from verifying a block twice.
-type recentBlocks struct {
-	slots [recentBlocksMax]atomic.Pointer[verifiedBlock]
-	next  atomic.Uint32
-}
-
-type verifiedBlock struct {
-	block   *block
-	entries []entry
-}
-
-// entriesOf returns the verified entries of block i. The caller must not change them.
-func (s *Store) entriesOf(v *view, i int) ([]entry, error) {
-	b := v.blocks[i]
-	for slot := range s.recent.slots {
-		if known := s.recent.slots[slot].Load(); known != nil && known.block == b {
-			return known.entries, nil
-		}
-	}
-	entries, err := s.verifyCurrent(v, i)
-	if err == nil && len(entries) > 0 {
-		s.recent.slots[s.recent.next.Add(1)%recentBlocksMax].Store(&verifiedBlock{b, entries})
-	}
-	return entries, err
-}
 
 // verifyCurrent reads block i from the engine, for a reader that does not hold writeMu.
 func (s *Store) verifyCurrent(v *view, i int) ([]entry, error) {
