@@ -232,7 +232,8 @@ const defaultMemoryBudget = 768 << 20
 // budget, because the garbage collector needs the other half.
 type shares struct {
 	keyspace    int64 // keys and values of the present revision
-	lookup      int64 // the addresses of keys that are not in the keyspace
+	lookup      int64 // the addresses of keys, and verified blocks of the index
+	borrowed    int64 // the part of lookup that the keyspace may use while it has all keys
 	writeBuffer int64 // index rows since the last checkpoint; two buffers exist during a checkpoint
 	ring        int64 // recent batches of events
 	outcomes    int64 // outcomes that wait for their gateways
@@ -245,7 +246,13 @@ func (c *Config) shares() shares {
 	// The lookup tables come first, so the keyspace gets a larger part of a large budget only. Most of it is outside
 	// the Go heap, so it must stay below the quarter of a container that the budget leaves.
 	keyspace := budget/12 + max(0, budget-defaultMemoryBudget/2)/6
+	// A key takes over five times as much in the keyspace as in a lookup table, so the tables are small while all keys fit.
+	borrowed := budget / 6
+	if c.KeyspaceBytes > 0 && c.KeyspaceBytes < keyspace {
+		borrowed = 0 // the operator wants a small keyspace
+	}
 	return shares{
+		borrowed:    borrowed,
 		keyspace:    cmp.Or(c.KeyspaceBytes, max(keyspace, mib)),
 		lookup:      budget / 3,
 		writeBuffer: cmp.Or(int64(c.BatchBytesMax), min(max(budget/64, mib), 4*mib)),

@@ -160,7 +160,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		return nil, err
 	}
 	start.Unconfirmed = true
-	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace / 3, ValueCacheBytes: shares.keyspace / 3 * 2})
+	ks := keyspace.New(keyspace.Config{BudgetBytes: shares.keyspace / 3, BorrowedBytes: shares.borrowed, ValueCacheBytes: shares.keyspace / 3 * 2})
 	ks.Begin().Commit(start.Revision)
 	if blocks, ok := s.dir.KeyCounts(start.Position, start.Keys); ok {
 		ks.Restore(blocks)

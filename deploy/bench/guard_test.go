@@ -79,12 +79,16 @@ func TestCPUStaysWithinTheBaseline(t *testing.T) {
 	})
 }
 
-// eachMode runs a subtest on compact members and on separate daemons. Every member is needed for a quorum, because a
-// member that may lag receives larger batches on a busy machine. Only the first of the separate gateways has clients.
-func eachMode(t *testing.T, test func(*testing.T, *meter)) {
+func requireOrdinaryBuild(t *testing.T) {
 	if runtime.GOOS != "linux" || harness.Instrumented {
 		t.Skip("the baseline is for an ordinary build on Linux")
 	}
+}
+
+// eachMode runs a subtest on compact members and on separate daemons. Every member is needed for a quorum, because a
+// member that may lag receives larger batches on a busy machine. Only the first of the separate gateways has clients.
+func eachMode(t *testing.T, test func(*testing.T, *meter)) {
+	requireOrdinaryBuild(t)
 	binaries := harness.NewBinaries(t.TempDir())
 	for _, options := range []harness.Options{
 		{Kind: harness.Compact, Binaries: binaries, Members: 2},

@@ -142,7 +142,11 @@ func numberAfter(t *testing.T, text []byte, pattern string) float64 {
 
 // count runs a workload, and returns the counts per operation. It does not count the preparation.
 func (m *meter) count(t *testing.T, cfg Config, w workload) round {
-	used, s := m.during(t, cfg, w, m.read)
+	return perOperation(m.during(t, cfg, w, m.read))
+}
+
+// perOperation divides the counts of a sample, and their noise, by its operations.
+func perOperation(used costs, s sample) round {
 	r := round{make(costs), make(costs)}
 	for name, total := range used {
 		kind, unit, _ := strings.Cut(name, " ")

@@ -60,6 +60,7 @@ func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse
 	s, err := m.gatherWalk(walkOf(req, present{m}, earlier))
 	op := opResponse{kind: fieldOpDelete}
 	if s != nil {
+		s.walk = walkOf(req, metadata{present{m}}, earlier)
 		s.span = kv.SpanOf(req.Key, req.RangeEnd)
 		op.swept = &sweptResponse{sweep: s, state: m.state, req: req}
 		if req.PrevKv {

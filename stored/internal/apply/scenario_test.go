@@ -71,7 +71,7 @@ func (w *world) load() {
 func load(t testing.TB, rows *rowstore.Store, filled bool) (*mvcc.State, *apply.Machine) {
 	view, err := mvcc.LoadView(rows)
 	must(t, err)
-	ks := keyspace.New(keyspace.Config{ValueCacheBytes: 64}) // so that some values are cached, and most are not
+	ks := keyspace.New(keyspace.Config{ValueCacheBytes: 2 << 10}) // so that some values are cached, and most are not
 	ks.Begin().Commit(view.Revision)
 	state := mvcc.New(ks, rows, view)
 	if filled {

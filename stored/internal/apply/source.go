@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
@@ -42,48 +43,39 @@ func (m *Machine) get(key []byte) (it keyspace.Item, stored bool, err error) {
 // written, because a conditional put reads its key twice.
 func (m *Machine) readStored(key []byte) (_ keyspace.Item, err error) {
 	if !bytes.Equal(m.lastRead.Key, key) {
-		m.lastRead, err = mvcc.StoredGet(m.state.Rows, key, m.pos.Stamp)
+		m.lastRead, err = mvcc.StoredGet(m.state.Rows.Get, key, m.pos.Stamp)
 	}
 	return m.lastRead, err
 }
 
+func (p present) snapshot() *mvcc.Snapshot { return p.m.state.Applying(p.m.pos.Stamp) }
+
 // Ascend implements kv.Source.
 func (p present) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
-	m := p.m
-	if want <= 0 || want > keyspace.ChunkMax {
-		want = keyspace.ChunkMax
-	}
-	items := make([]keyspace.Item, 0, min(want, 16))
-	for {
-		// Nobody else writes, so all chunks are of one revision.
-		chunk, _, more, known := m.state.Keyspace.Chunk(lo, hi, 0, want, items[:0])
-		if !known {
-			return mvcc.StoredAscend(m.state.Rows, lo, hi, m.pos.Stamp, each)
-		}
-		var it keyspace.Item // a copy, so that the chunk does not keep the values in memory
-		for _, it = range chunk {
-			var err error
-			if it.ValueOmitted {
-				it, err = m.readStored(it.Key)
-			}
-			if err != nil || it.Exists() && !each(&it) {
-				return err
-			}
-		}
-		if !more || len(chunk) == 0 {
-			return nil
-		}
-		lo = append(bytes.Clone(chunk[len(chunk)-1].Key), 0)
-		items, want = chunk, keyspace.ChunkMax
-	}
+	return p.snapshot().Ascend(lo, hi, want, each)
 }
 
 // Count implements kv.Source.
-func (p present) Count(lo, hi []byte) (int64, error) {
-	return mvcc.CountRest(p.m.state.Keyspace.Count(lo, hi, 0), lo, hi, func(lo, hi []byte) (n int64, err error) {
-		err = mvcc.StoredCount(p.m.state.Rows, lo, hi, p.m.pos.Stamp, func() bool { n++; return true })
-		return n, err
-	})
+func (p present) Count(lo, hi []byte) (int64, error) { return p.snapshot().Count(lo, hi) }
+
+// WithoutValues returns the Source for kv.Holds.
+func (p present) WithoutValues() kv.Source { return metadata{p} }
+
+// metadata is like present, but reads no values of the keys that the keyspace has.
+type metadata struct{ present }
+
+// Get implements kv.Source.
+func (p metadata) Get(key []byte) (keyspace.Item, error) {
+	it, _, known := p.m.state.Keyspace.Get(key)
+	if !known {
+		return p.present.Get(key)
+	}
+	return it, nil
+}
+
+// Ascend implements kv.Source.
+func (p metadata) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
+	return p.snapshot().WithoutValues().Ascend(lo, hi, want, each)
 }
 
 // attached returns the walk over the keys that are attached to a lease.

@@ -105,8 +105,8 @@ func TestLargeDeletesAreTheSameWithSweeps(t *testing.T) {
 		{logpb.Command_LEASE_EXPIRE_V2, expire, 3},
 	} {
 		t.Run(c.kind.String(), func(t *testing.T) {
-			run := func(heldMax int) (summary, *apply.Effects, int64) {
-				w := openWorld(t, heldMax == neverSweep, heldMax)
+			run := func(complete bool, heldMax int) (summary, *apply.Effects, int64) {
+				w := openWorld(t, complete, heldMax)
 				for id := range int64(3) {
 					w.do(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: id + 1, TTL: 5})
 				}
@@ -124,8 +124,10 @@ func TestLargeDeletesAreTheSameWithSweeps(t *testing.T) {
 				buffered := w.rows.Stats().BufferedRows
 				return w.summarize(t, effects.Outcomes), effects, buffered
 			}
-			want, whole, _ := run(neverSweep)
-			got, swept, buffered := run(100 << 10)
+			want, whole, _ := run(true, neverSweep)
+			withoutValues, _, _ := run(true, 100<<10)
+			compare(t, "with sweeps over the keyspace", want, withoutValues)
+			got, swept, buffered := run(false, 100<<10)
 			compare(t, "with sweeps", want, got)
 			if whole.Omitted != nil || len(whole.Revisions) != c.revisions || whole.Deletes < row.HistoryChangesMax {
 				t.Errorf("without sweeps: omitted %t, %d revisions, %d deletes", whole.Omitted != nil, len(whole.Revisions), whole.Deletes)

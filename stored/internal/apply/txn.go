@@ -244,8 +244,7 @@ func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) 
 	return nil, nil
 }
 
-// gatherRange notes what a range is of. It is read later, unless it is of one
-// key, which costs a look-up.
+// gatherRange evaluates a range of one current key. Any other range is evaluated after the commit.
 func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	changes := t.m.write.changes
 	p := &pendingRange{req: req, revision: req.Revision}
@@ -258,8 +257,12 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	if len(req.RangeEnd) > 0 || req.Revision > 0 {
 		return nil
 	}
+	src := t.src
+	if req.KeysOnly || req.CountOnly {
+		src = metadata{present{t.m}}
+	}
 	var err error
-	p.answer, err = kv.Range(&overlaid{base: t.src, over: p.over}, req, 0)
+	p.answer, err = kv.Range(&overlaid{base: src, over: p.over}, req, 0)
 	if err == nil {
 		p.answer.Items = t.keep(p.answer.Items)
 	}

@@ -23,6 +23,5 @@
 //
 // # Goroutines
 //
-// The pipeline publishes views, and any goroutine may read. State.Keep runs in the background. It
-// loads the keyspace after a start, and then splits the keyspace's blocks when they grow too large.
+// The pipeline publishes views, and any goroutine may read. State.Keep runs in the background.
 package mvcc

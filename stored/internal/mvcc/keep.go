@@ -18,48 +18,56 @@ const (
 	fillBytes = 4 << 20
 )
 
-// Keep fills the keyspace with the stored keys, then keeps the blocks of its
-// index short, until ctx ends. Nothing waits for it.
+// Keep maintains the keyspace until ctx ends. It loads the stored keys after a start and whenever they fit again, and
+// splits the large blocks of a partial keyspace. Nothing waits for it.
 func (s *State) Keep(ctx context.Context, log *slog.Logger) error {
-	for !s.Keyspace.Settled() {
-		if ctx.Err() != nil {
-			return nil
+	for loading := true; ctx.Err() == nil; {
+		s.Keyspace.Renew()
+		if !s.Keyspace.Settled() {
+			loading = true
+			err := s.fill(ctx)
+			if err != nil {
+				return fmt.Errorf("load the keyspace into memory: %w", err)
+			}
+			continue
 		}
-		if err := s.fill(ctx); err != nil {
-			return fmt.Errorf("load the keyspace into memory: %w", err)
+		if loading {
+			loading = false
+			log.Info("keyspace loaded into memory", "complete", s.Keyspace.Complete(), "bytes", s.Keyspace.Bytes())
+		}
+		err := s.splitBlocks(ctx)
+		if err != nil {
+			return fmt.Errorf("split a block of the keyspace's index: %w", err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.Keyspace.Crowded():
 		}
 	}
-	log.Info("keyspace loaded into memory", "complete", s.Keyspace.Complete(), "bytes", s.Keyspace.Bytes())
-	return s.splitBlocks(ctx)
+	return nil
 }
 
 // splitBlocks splits the blocks of the keyspace's index that have grown too large.
 func (s *State) splitBlocks(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-s.Keyspace.Crowded():
-		}
-		for lo, hi, ok := s.Keyspace.Overfull(); ok && ctx.Err() == nil; lo, hi, ok = s.Keyspace.Overfull() {
-			at := s.View()
-			keys := make([][]byte, 0, keyspace.SplitMax)
-			err := StoredKeys(s.Rows, lo, hi, at.Stamp, func(key []byte) bool {
-				if len(keys)%s.Keyspace.SplitEvery() != 0 {
-					key = nil // thousands of long keys would not fit in memory
-				}
-				keys = append(keys, key)
-				return len(keys) < keyspace.SplitMax
-			})
-			if errors.Is(err, rpctypes.ErrGRPCCompacted) {
-				continue // the next key that is created in the block makes it overfull again
+	for lo, hi, ok := s.Keyspace.Overfull(); ok && ctx.Err() == nil; lo, hi, ok = s.Keyspace.Overfull() {
+		at := s.View()
+		keys := make([][]byte, 0, keyspace.SplitMax)
+		err := StoredKeys(s.Rows, lo, hi, at.Stamp, func(key []byte) bool {
+			if len(keys)%s.Keyspace.SplitEvery() != 0 {
+				key = nil // thousands of long keys would not fit in memory
 			}
-			if err != nil {
-				return fmt.Errorf("split a block of the keyspace's index: %w", err)
-			}
-			s.Keyspace.Split(lo, keys, at.Revision)
+			keys = append(keys, key)
+			return len(keys) < keyspace.SplitMax
+		})
+		if errors.Is(err, rpctypes.ErrGRPCCompacted) {
+			continue // the next key that is created in the block makes it overfull again
 		}
+		if err != nil {
+			return err
+		}
+		s.Keyspace.Split(lo, keys, at.Revision)
 	}
+	return nil
 }
 
 // fill gives the keyspace the next keys, and tells it when they were the last.

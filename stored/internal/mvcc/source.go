@@ -35,7 +35,15 @@ type Snapshot struct {
 	// transient is true if the value of an item is valid only until the next item is read into buffer.
 	transient bool
 	buffer    []byte
+	// applying is true for the state machine, whose reads do not fill the value cache.
+	applying bool
+	// missed are the items that Finish offers to the value cache.
+	missed      []keyspace.Item
+	missedBytes int
 }
+
+// missedBytesMax limits the items that wait for Finish. Further items are offered at once.
+const missedBytesMax = 1 << 20
 
 // keptBytesPerStep is the length of kept keys and values that counts as one more step.
 const keptBytesPerStep = 512
@@ -84,6 +92,22 @@ func (s *Snapshot) For(r *etcdserverpb.RangeRequest) *Snapshot {
 	return s
 }
 
+// WithoutValues returns a Snapshot of the same revision whose items may lack their values. See kv.Holds.
+func (s *Snapshot) WithoutValues() kv.Source {
+	s.Revision()
+	bare := *s
+	bare.noValues = true
+	return &bare
+}
+
+// Finish offers the values that a Snapshot with limited steps has read to the value cache. A read that exceeds its
+// limits does not call Finish, because its repetition would make the values look hot.
+func (s *Snapshot) Finish() {
+	for i := range s.missed {
+		s.state.Keyspace.Offer(&s.missed[i])
+	}
+}
+
 // Transient lets the Snapshot reuse the memory of an item's value for the next item.
 func (s *Snapshot) Transient() *Snapshot {
 	s.transient = true
@@ -105,6 +129,11 @@ func (s *Snapshot) keep(it *keyspace.Item) bool {
 
 // At returns the Snapshot of a revision that exists; 0 is the present one.
 func (s *State) At(revision int64) *Snapshot { return &Snapshot{state: s, revision: revision} }
+
+// Applying returns the Snapshot that the command with a stamp reads.
+func (s *State) Applying(stamp engine.Stamp) *Snapshot {
+	return &Snapshot{state: s, revision: s.Keyspace.Revision(), stamp: stamp, stamped: true, applying: true}
+}
 
 // Revision of the snapshot. It is fixed by the first read, or by asking.
 func (s *Snapshot) Revision() int64 {
@@ -132,7 +161,7 @@ func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 	}
 	// An absent key without a Mod may have existed at an earlier revision.
 	if !known || revision != s.revision && it.Mod == 0 {
-		return s.storedGet(key)
+		return s.storedGet(s.state.Rows.Get, key)
 	}
 	err = s.complete(&it, !s.noValues)
 	return it, err
@@ -141,13 +170,14 @@ func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 // complete turns an item of the keyspace into the version at the Snapshot's revision.
 func (s *Snapshot) complete(it *keyspace.Item, withValue bool) (err error) {
 	if it.Mod > s.revision || it.ValueOmitted && withValue && !s.readValue(it) {
-		*it, err = s.storedGet(it.Key)
+		*it, err = s.storedGet(s.state.Rows.GetReplaced, it.Key)
 	}
 	return err
 }
 
-// readValue adds the value to an item that is still the newest version of its key. Unlike storedGet, it does not
-// need the stamp of the revision. After any failure it returns false, and storedGet reports the error.
+// readValue adds the value to an item that is still the newest version of its key, and offers it to the value
+// cache. Unlike storedGet, it does not need the stamp of the revision. After any failure it returns false, and
+// storedGet reports the error.
 func (s *Snapshot) readValue(it *keyspace.Item) bool {
 	if s.inMemory {
 		return false
@@ -163,7 +193,17 @@ func (s *Snapshot) readValue(it *keyspace.Item) bool {
 	if err != nil || newest.Mod != it.Mod {
 		return false
 	}
-	it.Value, it.ValueOmitted = newest.Value, false
+	it.Value = newest.Value
+	it.ValueOmitted = false
+	it.OmittedBytes = 0
+	switch {
+	case s.applying:
+	case s.steps != nil && s.missedBytes < missedBytesMax:
+		s.missedBytes += len(encoded)
+		s.missed = append(s.missed, *it)
+	default:
+		s.state.Keyspace.Offer(it)
+	}
 	return true
 }
 
@@ -215,7 +255,7 @@ func (s *Snapshot) Count(lo, hi []byte) (int64, error) {
 	if s.revision == 0 {
 		s.revision = counted.Revision
 	}
-	n, err := CountRest(counted, lo, hi, s.walkCount)
+	n, err := s.countRest(counted, lo, hi)
 	if invariant.On && err == nil {
 		walked, err := s.state.At(s.revision).walkCount(lo, hi)
 		invariant.Check(err != nil || walked == n, "counted %d keys of [%q, %q) at revision %d, the row store %d", n, lo, hi, s.revision, walked)
@@ -223,15 +263,15 @@ func (s *Snapshot) Count(lo, hi []byte) (int64, error) {
 	return n, err
 }
 
-// CountRest adds to what the keyspace counted of [lo, hi) what it left out.
-func CountRest(c keyspace.Counted, lo, hi []byte, count func(lo, hi []byte) (int64, error)) (n int64, err error) {
+// countRest adds the keys of [lo, hi) that the keyspace has not counted.
+func (s *Snapshot) countRest(c keyspace.Counted, lo, hi []byte) (n int64, err error) {
 	n = c.N
 	for _, rest := range [][2][]byte{{lo, c.From}, {c.To, hi}} {
 		from, to := rest[0], rest[1]
 		if from == nil || to != nil && bytes.Compare(from, to) >= 0 {
 			continue // nothing beyond an unbounded To, or an empty rest
 		}
-		walked, err := count(from, to)
+		walked, err := s.walkCount(from, to)
 		if err != nil {
 			return 0, err
 		}
@@ -244,30 +284,47 @@ func (s *Snapshot) walkCount(lo, hi []byte) (n int64, err error) {
 	if err := s.locate(); err != nil {
 		return 0, err
 	}
-	err = StoredCount(s.state.Rows, lo, hi, s.stamp, func() bool { n++; return s.walk(1) })
+	err = s.state.Rows.Count(row.Key(lo), upperRow(hi), s.stamp, func() bool { n++; return s.walk(1) })
 	return n, cmp.Or(err, s.Err())
 }
 
+// location is the stamp of a revision. State keeps the last one, because all pages of a list read one revision.
+type location struct {
+	revision int64
+	stamp    engine.Stamp
+}
+
 // locate finds the stamp of the revision. It precedes every read of the row store.
-func (s *Snapshot) locate() (err error) {
+func (s *Snapshot) locate() error {
 	if s.inMemory {
 		return ErrNotInMemory
 	}
 	if s.revision == 0 {
 		s.fix()
 	}
-	if !s.stamped {
-		s.stamp, err = s.state.StampOf(s.revision)
-		s.stamped = err == nil
+	if s.stamped {
+		return nil
 	}
-	return err
+	last := s.state.located.Load()
+	if last == nil || last.revision != s.revision {
+		stamp, err := s.state.StampOf(s.revision)
+		if err != nil {
+			return err
+		}
+		last = &location{s.revision, stamp}
+		s.state.located.Store(last)
+	}
+	s.stamp = last.stamp
+	s.stamped = true
+	return nil
 }
 
-func (s *Snapshot) storedGet(key []byte) (keyspace.Item, error) {
-	if err := s.locate(); err != nil {
+func (s *Snapshot) storedGet(get getter, key []byte) (keyspace.Item, error) {
+	err := s.locate()
+	if err != nil {
 		return keyspace.Item{}, err
 	}
-	return StoredGet(s.state.Rows, key, s.stamp)
+	return StoredGet(get, key, s.stamp)
 }
 
 func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) error {
@@ -278,10 +335,13 @@ func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) e
 	return cmp.Or(err, s.Err())
 }
 
+// getter is Get or GetReplaced of the row store.
+type getter = func(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error)
+
 // StoredGet returns a key as the row store holds it at a stamp.
-func StoredGet(rows *rowstore.Store, key []byte, at engine.Stamp) (keyspace.Item, error) {
+func StoredGet(get getter, key []byte, at engine.Stamp) (keyspace.Item, error) {
 	rowKey := row.Key(key)
-	value, _, err := rows.Get(rowKey, at)
+	value, _, err := get(rowKey, at)
 	if errors.Is(err, engine.ErrNotFound) {
 		return keyspace.Item{}, nil
 	}
@@ -294,11 +354,6 @@ func StoredGet(rows *rowstore.Store, key []byte, at engine.Stamp) (keyspace.Item
 // StoredKeys calls each with the keys of [lo, hi) that exist at a stamp. It reads no values.
 func StoredKeys(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func(key []byte) bool) error {
 	return rows.Keys(row.Key(lo), upperRow(hi), at, func(key []byte) bool { return each(key[1:]) })
-}
-
-// StoredCount calls each once for every key of [lo, hi) that exists at a stamp, until it returns false.
-func StoredCount(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func() bool) error {
-	return rows.Count(row.Key(lo), upperRow(hi), at, each)
 }
 
 // upperRow returns the end of the rows of the keys below hi.

@@ -55,6 +55,7 @@ type State struct {
 	view     atomic.Pointer[View]
 	purging  atomic.Int64 // revisions below it may be gone
 	givenUp  atomic.Int64 // bytes of versions that were purged
+	located  atomic.Pointer[location]
 	auth     atomic.Pointer[authLog]
 	gateways atomic.Pointer[[]*logpb.Gateway]
 }

@@ -147,7 +147,7 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 	return nil
 }
 
-// ranged answers a range, and says the store's revision at that time.
+// ranged evaluates a range. It also returns the revision for the response's header.
 func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, int64, error) {
 	view := s.state.View()
 	if err := kv.CheckRange(req); err != nil {
@@ -165,6 +165,9 @@ func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, 
 	answer, err := kv.Range(snapshot.For(req), req, b.bytes)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
+	}
+	if err == nil && !answer.Large {
+		snapshot.Finish()
 	}
 	revision := view.Revision
 	if asked == 0 {
@@ -209,6 +212,7 @@ func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult)
 	if txn.Large {
 		return errLarge
 	}
+	present.Finish()
 	result.Body = txn.Encode(result.Revision)
 	s.metrics.Ranges.Add(float64(len(txn.Ranges)))
 	if len(txn.Ranges) > 1 {

@@ -28,11 +28,17 @@ type Store struct {
 // Load returns the Store at the last checkpoint of rows.
 func Load(t testing.TB, rows *rowstore.Store) *Store {
 	t.Helper()
+	return LoadWith(t, rows, keyspace.Config{ValueCacheBytes: 1 << 20})
+}
+
+// LoadWith is Load with other sizes of the keyspace.
+func LoadWith(t testing.TB, rows *rowstore.Store, sizes keyspace.Config) *Store {
+	t.Helper()
 	view, err := mvcc.LoadView(rows)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ks := keyspace.New(keyspace.Config{ValueCacheBytes: 1 << 20})
+	ks := keyspace.New(sizes)
 	ks.Begin().Commit(view.Revision)
 	s := &Store{State: mvcc.New(ks, rows, view), t: t}
 	if s.machine, err = apply.Load(s.State, view); err != nil {
