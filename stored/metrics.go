@@ -34,8 +34,8 @@ type metrics struct {
 	purgedVersions, exported, scrubbed       prometheus.Counter
 }
 
-// newMetrics registers the metrics with r, which may be nil. Each scrape calls the functions, so they must be cheap.
-func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspaceBytes, keyspaceComplete func() float64, rows func() rowstore.Stats) *metrics {
+// newMetrics registers the metrics with r, which may be nil. The registration and each scrape call every function once.
+func newMetrics(r prometheus.Registerer, status func(withDiskBytes bool) *storepb.Status, keyspaceBytes, keyspaceComplete func() float64, rows func() rowstore.Stats) *metrics {
 	if r == nil {
 		r = prometheus.NewRegistry()
 	}
@@ -49,7 +49,9 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 	seconds := func(name, help string) prometheus.Histogram {
 		return auto.NewHistogram(prometheus.HistogramOpts{Name: metricPrefix + name, Help: help, Buckets: prometheus.ExponentialBuckets(0.00005, 2, 18)})
 	}
-	registerState(r, status, keyspaceBytes, keyspaceComplete, rows)
+	r.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		collectState(out, status(true), keyspaceBytes(), keyspaceComplete(), rows())
+	}))
 	const commitHelp = "Time that a checkpoint takes to flush the write buffer to the engine."
 	// This histogram has etcd's buckets, so it cannot be a copy of Quartet's.
 	etcdCommits := auto.NewHistogram(prometheus.HistogramOpts{
@@ -88,38 +90,33 @@ func newMetrics(r prometheus.Registerer, status func() *storepb.Status, keyspace
 	}
 }
 
-// registerState registers the metrics that each scrape reads from the functions.
-func registerState(r prometheus.Registerer, status func() *storepb.Status, keyspaceBytes, keyspaceComplete func() float64, rows func() rowstore.Stats) {
-	asked := func(name, help string, f func() float64) {
-		promauto.With(r).NewGaugeFunc(prometheus.GaugeOpts{Name: metricPrefix + name, Help: help}, f)
+// collectState sends the metrics that describe the store's current state.
+func collectState(out chan<- prometheus.Metric, status *storepb.Status, keyspaceBytes, keyspaceComplete float64, rows rowstore.Stats) {
+	gauge := func(name, help string, value float64) {
+		out <- prometheus.MustNewConstMetric(prometheus.NewDesc(metricPrefix+name, help, nil, nil), prometheus.GaugeValue, value)
 	}
-	asked("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes)
-	asked("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete)
-	asked("live_bytes", "Size of the current keys and values, without history.", func() float64 { return float64(status().LiveBytes) })
-	asked("data_bytes", "Size of the keys and values, including their retained history.", func() float64 { return float64(status().DataBytes) })
-	asked("disk_bytes", "Size of the segments and the index on disk.", func() float64 { return float64(status().DiskBytes) })
-	asked("filling", "1 while the store receives a state transfer, otherwise 0.", func() float64 {
-		s := status()
-		return oneIf(s.Transfer != "" || s.Filling && s.Activity == "")
-	})
-	asked("fenced", "1 while the store is fenced because it is corrupt or differs from the other stores, otherwise 0.", func() float64 { return oneIf(status().Fenced != "") })
-	asked("repair_blocked", "1 while the store serves no requests and cannot repair itself, otherwise 0.", func() float64 { return oneIf(status().RepairBlocked) })
-	asked("kept_stores", "Replaced stores whose files stay in the data directory until an operator removes them.", func() float64 { return float64(len(status().Kept)) })
-	asked("last_repair_timestamp_seconds", "Unix time of the store's last repair; 0 if there was none.", func() float64 {
-		if repairs := status().Repairs; len(repairs) > 0 {
-			return float64(repairs[len(repairs)-1].Time)
-		}
-		return 0
-	})
-	asked("open_iterators", "Open iterators over the store's rows.", func() float64 { return float64(rows().Iterators) })
-	asked("rows_behind", "Index rows in the write buffer that have not been flushed to the engine.", func() float64 { return float64(rows().BufferedRows) })
-	asked("lookup_bytes", "Memory used by the tables that map keys to their addresses in the segments.", func() float64 { return float64(rows().LookupBytes) })
-	asked("rebuilding", "1 while the store rebuilds its index or converts its data format, otherwise 0.", func() float64 { return oneIf(status().Activity != "") })
-	asked("scrubbing", "1 while the store verifies its segments and its index, otherwise 0.", func() float64 { return oneIf(status().Scrubbing) })
-	asked("scrub_timestamp_seconds", "Unix time of the last complete scrub; 0 if there was none since the start.", func() float64 { return float64(status().Scrubbed) })
-	r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Namespace: "quartet", Subsystem: "stored", Name: "index_rebuilds_total", Help: "Rebuilds of a corrupt index.",
-	}, func() float64 { return float64(status().IndexRebuilds) }))
+	gauge("keyspace_bytes", "Memory used by the in-memory copy of the current keys.", keyspaceBytes)
+	gauge("keyspace_complete", "1 if all current keys are indexed in memory, otherwise 0.", keyspaceComplete)
+	gauge("live_bytes", "Size of the current keys and values, without history.", float64(status.LiveBytes))
+	gauge("data_bytes", "Size of the keys and values, including their retained history.", float64(status.DataBytes))
+	gauge("disk_bytes", "Size of the segments and the index on disk.", float64(status.DiskBytes))
+	gauge("filling", "1 while the store receives a state transfer, otherwise 0.", oneIf(status.Transfer != "" || (status.Filling && status.Activity == "")))
+	gauge("fenced", "1 while the store is fenced because it is corrupt or differs from the other stores, otherwise 0.", oneIf(status.Fenced != ""))
+	gauge("repair_blocked", "1 while the store serves no requests and cannot repair itself, otherwise 0.", oneIf(status.RepairBlocked))
+	gauge("kept_stores", "Replaced stores whose files stay in the data directory until an operator removes them.", float64(len(status.Kept)))
+	var repaired int64
+	if len(status.Repairs) > 0 {
+		repaired = status.Repairs[len(status.Repairs)-1].Time
+	}
+	gauge("last_repair_timestamp_seconds", "Unix time of the store's last repair; 0 if there was none.", float64(repaired))
+	gauge("open_iterators", "Open iterators over the store's rows.", float64(rows.Iterators))
+	gauge("rows_behind", "Index rows in the write buffer that have not been flushed to the engine.", float64(rows.BufferedRows))
+	gauge("lookup_bytes", "Memory used by the tables that map keys to their addresses in the segments.", float64(rows.LookupBytes))
+	gauge("rebuilding", "1 while the store rebuilds its index or converts its data format, otherwise 0.", oneIf(status.Activity != ""))
+	gauge("scrubbing", "1 while the store verifies its segments and its index, otherwise 0.", oneIf(status.Scrubbing))
+	gauge("scrub_timestamp_seconds", "Unix time of the last complete scrub; 0 if there was none since the start.", float64(status.Scrubbed))
+	rebuilds := prometheus.NewDesc(metricPrefix+"index_rebuilds_total", "Rebuilds of a corrupt index.", nil, nil)
+	out <- prometheus.MustNewConstMetric(rebuilds, prometheus.CounterValue, float64(status.IndexRebuilds))
 }
 
 // commandMetrics holds the series of etcd_server_apply_duration_seconds, which are created at their first use.

@@ -175,7 +175,7 @@ func (s *Stored) Observe(_ *storepb.ObserveRequest, g grpc.ServerStreamingServer
 
 // GetStatus implements storepb.StoreServer.
 func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*storepb.Status, error) {
-	status := s.status()
+	status := s.status(!r.GetWithoutDiskBytes())
 	if r.GetWithCertificates() {
 		status.Certificates = trust.Expiries()
 		status.DiskLow = s.diskLow()
@@ -183,12 +183,16 @@ func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*sto
 	return status, nil
 }
 
-func (s *Stored) status() *storepb.Status {
+// status describes the store. It sets DiskBytes only on request, because the engine may list its files for that.
+func (s *Stored) status(withDiskBytes bool) *storepb.Status {
 	// The count is read first, so that it never accompanies the position from before that rebuild.
 	rebuilds := s.rebuilds.Load()
 	var status *storepb.Status
 	if in, err := s.currentInstance(); err == nil {
 		status = s.serving(in)
+		if withDiskBytes {
+			status.DiskBytes = in.rows.Sizes().Disk
+		}
 	} else {
 		status = s.idle()
 	}
@@ -198,9 +202,9 @@ func (s *Stored) status() *storepb.Status {
 	return status
 }
 
-// serving is the status of a store that has an instance.
+// serving returns the status of a store that has an instance. It reads only memory.
 func (s *Stored) serving(in *instance) *storepb.Status {
-	v, sizes := in.state.View(), in.rows.Sizes()
+	v := in.state.View()
 	var alarms []*storepb.Alarm
 	var fenced []uint64
 	for _, a := range v.Alarms {
@@ -214,8 +218,7 @@ func (s *Stored) serving(in *instance) *storepb.Status {
 		ClusterId: v.ClusterID, History: v.History.ID, MemberId: in.pipeline.Member(), Origin: v.Origin.Proto(), Chain: v.Hash,
 		Applied: v.Log.Proto(), Synced: in.rows.Synced().Log.Proto(), Unconfirmed: v.Unconfirmed, Lineage: v.Lineage.Proto(),
 		Revision: v.Revision, CompactRevision: v.Compact, RaftTerm: uint64(v.Term), Stamp: uint64(v.Stamp),
-		DiskBytes: sizes.Disk, LiveBytes: v.LiveBytes, Keys: v.Keys,
-		CopyBytes: in.rows.LoadBytes(), PackedCopyBytes: in.rows.OrderedLoadBytes(),
+		LiveBytes: v.LiveBytes, Keys: v.Keys, CopyBytes: in.rows.LoadBytes(), PackedCopyBytes: in.rows.OrderedLoadBytes(),
 		Engine: s.config.Engine, Gateways: in.state.Gateways(), Claim: v.Claim, ClaimMember: v.ClaimMember,
 		DataBytes: in.state.DataBytes(), QuotaBytes: s.config.QuotaBytes, Alarms: alarms, FencedMembers: fenced,
 	}

@@ -2181,6 +2181,7 @@ type GetStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
 	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
+	WithoutDiskBytes bool `protobuf:"varint,2,opt,name=without_disk_bytes,json=withoutDiskBytes,proto3" json:"without_disk_bytes,omitempty"` // omits Status.disk_bytes, which needs file system calls; releases up to 0.6.0 ignore it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2218,6 +2219,13 @@ func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 func (x *GetStatusRequest) GetWithCertificates() bool {
 	if x != nil {
 		return x.WithCertificates
+	}
+	return false
+}
+
+func (x *GetStatusRequest) GetWithoutDiskBytes() bool {
+	if x != nil {
+		return x.WithoutDiskBytes
 	}
 	return false
 }
@@ -3381,9 +3389,10 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x03Row\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\fR\x05value\"?\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\"m\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xac\v\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\x12,\n" +
+	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xac\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +

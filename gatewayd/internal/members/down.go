@@ -70,7 +70,7 @@ func (s *Server) probeStore(ctx context.Context, member uint64) error {
 	if err != nil {
 		return err
 	}
-	_, err = store.GetStatus(ctx, &storepb.GetStatusRequest{})
+	_, err = store.GetStatus(ctx, &storepb.GetStatusRequest{WithoutDiskBytes: true})
 	return err
 }
 

@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -33,8 +34,7 @@ const (
 	statusMax = 5 * time.Second
 )
 
-// StoreStatus is the status of the preferred member's store, or of the first
-// other one that answers.
+// StoreStatus returns the status of the preferred member's store, or else of another store. It omits DiskBytes.
 func StoreStatus(ctx context.Context, d Directory, prefer uint64) (*storepb.Status, error) {
 	return StoreStatusAt(ctx, d, prefer, logid.ID{})
 }
@@ -48,7 +48,7 @@ func StoreStatusAt(ctx context.Context, d Directory, prefer uint64, at logid.ID)
 		if err != nil {
 			return nil, err
 		}
-		s, err := client.GetStatus(ctx, &storepb.GetStatusRequest{})
+		s, err := client.GetStatus(ctx, &storepb.GetStatusRequest{WithoutDiskBytes: true})
 		if err == nil && !HasApplied(s, at) {
 			err = cluster.ErrRefused
 		}
@@ -57,10 +57,7 @@ func StoreStatusAt(ctx context.Context, d Directory, prefer uint64, at logid.ID)
 	if err == nil {
 		return s, nil
 	}
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	return nil, rpctypes.ErrGRPCUnhealthy
+	return nil, cmp.Or(ctx.Err(), rpctypes.ErrGRPCUnhealthy)
 }
 
 // applyPause is the pause between two checks of a store that is behind.
@@ -81,7 +78,8 @@ func AwaitMemberAt(ctx context.Context, d Directory, member uint64, at logid.ID)
 	client, err := d.Store(member)
 	for err == nil {
 		var s *storepb.Status
-		switch s, err = client.GetStatus(ctx, &storepb.GetStatusRequest{}); {
+		s, err = client.GetStatus(ctx, &storepb.GetStatusRequest{WithoutDiskBytes: true})
+		switch {
 		case err != nil:
 		case s.Filling || s.Fenced != "":
 			return errors.New("it is being copied or repaired")

@@ -133,12 +133,12 @@ const loadRowBytes = 64
 
 // LoadBytes estimates the disk space that Load needs for this store's state, if the temporary file shrinks.
 // That file is not compressed.
-func (s *Store) LoadBytes() int64 { return s.Sizes().Live + s.loadIndexBytes() }
+func (s *Store) LoadBytes() int64 { return min(s.plainBytes(0), s.liveBytes(0)) + s.loadIndexBytes() }
 
 // OrderedLoadBytes estimates the disk space that LoadOrdered needs for this store's state. It does not scale the
 // live rows by a compression ratio, because they may shrink less than the garbage.
 func (s *Store) OrderedLoadBytes() int64 {
-	return min(s.Sizes().Live, s.segmentBytes()) + s.loadIndexBytes()
+	return min(s.plainBytes(0), s.liveBytes(0), s.segmentBytes()) + s.loadIndexBytes()
 }
 
 func (s *Store) loadIndexBytes() int64 {

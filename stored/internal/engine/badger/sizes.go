@@ -8,20 +8,20 @@ import (
 // Size implements engine.Engine.
 func (e *Engine) Size() int64 { return directoryBytes(e.dir) }
 
-// directoryBytes returns the disk space of an engine's files, or 0 if the directory cannot be read.
+// directoryBytes returns the disk space of the tables and write-ahead files. The other files are small and have no rows.
 func directoryBytes(dir string) (bytes int64) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return 0
-	}
+	entries, _ := os.ReadDir(dir) // an unreadable directory counts as empty
 	for _, entry := range entries {
-		info, err := entry.Info()
-		if err != nil {
-			continue // it went while we looked
+		isTable := strings.HasSuffix(entry.Name(), ".sst")
+		if !isTable && !strings.HasSuffix(entry.Name(), walExtension) {
+			continue
 		}
-		if strings.HasSuffix(entry.Name(), ".sst") {
+		info, err := entry.Info()
+		switch {
+		case err != nil: // Badger has just removed the file
+		case isTable:
 			bytes += info.Size()
-		} else {
+		default:
 			bytes += occupied(info)
 		}
 	}
