@@ -121,7 +121,7 @@ func (s *server) call(ctx context.Context, kind lessor.Kind, ids []int64) (lesso
 	return res, toStatus(err)
 }
 
-// TimeToLive answers with what remains of each lease.
+// TimeToLive returns the remaining and the granted time of each lease, after a read index has confirmed them.
 func (s *server) TimeToLive(ctx context.Context, r *leasepb.TimeToLiveRequest) (*leasepb.TimeToLiveResponse, error) {
 	if to := s.relay(ctx); to != nil {
 		return to.TimeToLive(cluster.Relayed(ctx), r)
@@ -130,7 +130,7 @@ func (s *server) TimeToLive(ctx context.Context, r *leasepb.TimeToLiveRequest) (
 	if err != nil {
 		return nil, err
 	}
-	out := &leasepb.TimeToLiveResponse{Granted: res.TTLs, RemainingMs: make([]int64, len(res.Left))}
+	out := &leasepb.TimeToLiveResponse{Granted: res.TTLs, RemainingMs: make([]int64, len(res.Left)), Revision: res.Revision, RaftTerm: uint64(res.Term)}
 	for i, left := range res.Left {
 		out.RemainingMs[i] = -1
 		if left >= 0 {

@@ -242,7 +242,10 @@ type TimeToLiveResponse struct {
 	// Remaining milliseconds, one per id; -1 when the lease does not exist.
 	RemainingMs []int64 `protobuf:"varint,1,rep,packed,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
 	// Granted seconds, one per id; 0 when the lease does not exist.
-	Granted       []int64 `protobuf:"varint,2,rep,packed,name=granted,proto3" json:"granted,omitempty"`
+	Granted []int64 `protobuf:"varint,2,rep,packed,name=granted,proto3" json:"granted,omitempty"`
+	// Revision and raft_term are at or after a read index of this request. Releases up to 0.6.0 send 0.
+	Revision      int64  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	RaftTerm      uint64 `protobuf:"varint,4,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -289,6 +292,20 @@ func (x *TimeToLiveResponse) GetGranted() []int64 {
 		return x.Granted
 	}
 	return nil
+}
+
+func (x *TimeToLiveResponse) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *TimeToLiveResponse) GetRaftTerm() uint64 {
+	if x != nil {
+		return x.RaftTerm
+	}
+	return 0
 }
 
 type ListRequest struct {
@@ -572,10 +589,12 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\traft_term\x18\x03 \x01(\x04R\braftTerm\x12\x18\n" +
 	"\astalled\x18\x04 \x01(\bR\astalled\"%\n" +
 	"\x11TimeToLiveRequest\x12\x10\n" +
-	"\x03ids\x18\x01 \x03(\x03R\x03ids\"Q\n" +
+	"\x03ids\x18\x01 \x03(\x03R\x03ids\"\x8a\x01\n" +
 	"\x12TimeToLiveResponse\x12!\n" +
 	"\fremaining_ms\x18\x01 \x03(\x03R\vremainingMs\x12\x18\n" +
-	"\agranted\x18\x02 \x03(\x03R\agranted\"\r\n" +
+	"\agranted\x18\x02 \x03(\x03R\agranted\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x03R\brevision\x12\x1b\n" +
+	"\traft_term\x18\x04 \x01(\x04R\braftTerm\"\r\n" +
 	"\vListRequest\" \n" +
 	"\fListResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"?\n" +

@@ -141,54 +141,54 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 	return resp, nil
 }
 
-func (s *Server) timeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
-	record, result, err := s.record(ctx, r)
+// timeToLive asks the primary lessor, whose response is linearizable. It also reads a store if the request needs keys, or
+// if the lessor has failed or has sent no current revision. A store is enough to report that a lease does not exist.
+func (s *Server) timeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (resp *etcdserverpb.LeaseTimeToLiveResponse, err error) {
+	err = s.Quorum.AwaitLeader(ctx) // a gateway that is cut off sends the client to another endpoint
 	if err != nil {
 		return nil, err
 	}
-	resp := &etcdserverpb.LeaseTimeToLiveResponse{Header: s.Edge.Header(result.Revision, uint64(result.Term)), ID: r.ID, TTL: -1}
-	if record == nil {
-		return resp, nil
+	floor := max(1, s.Edge.Floor.Revision())
+	left, lessorErr := s.Renewer.TimeToLive(ctx, r.ID)
+	if r.Keys || lessorErr != nil || left.Revision < floor {
+		resp, err = s.record(ctx, r)
+	} else {
+		resp = &etcdserverpb.LeaseTimeToLiveResponse{Header: s.Edge.Header(left.Revision, left.RaftTerm), GrantedTTL: left.Granted[0]}
 	}
-	left, err := s.Renewer.TimeToLive(ctx, r.ID)
-	if err != nil {
+	switch {
+	case err != nil:
 		return nil, err
+	case resp.GrantedTTL != 0 && lessorErr != nil:
+		return nil, lessorErr
+	case resp.GrantedTTL == 0 || left.RemainingMs[0] < 0:
+		return &etcdserverpb.LeaseTimeToLiveResponse{Header: resp.Header, ID: r.ID, TTL: -1}, nil
 	}
-	if left >= 0 {
-		resp.TTL = int64(left / time.Second)
-		resp.GrantedTTL = record.GrantedTTL
-		resp.Keys = record.Keys
-	}
+	resp.ID = r.ID
+	resp.TTL = left.RemainingMs[0] / time.Second.Milliseconds()
 	return resp, nil
 }
 
-// record reads a lease's record, nil when there is none.
-func (s *Server) record(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, store.Result, error) {
+// record reads a lease from a store, linearizably, and adds a header. GrantedTTL is 0 if the lease does not exist.
+func (s *Server) record(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
 	at, term, err := s.Index.Wait(ctx)
 	if err != nil {
-		return nil, store.Result{}, err
+		return nil, err
 	}
 	body, err := proto.Marshal(r)
 	if err != nil {
-		return nil, store.Result{}, err
+		return nil, err
 	}
 	result, err := s.Reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE, Body: body},
 		store.FloorAt(at, s.Edge.Floor.Revision()))
 	s.Edge.Floor.RaiseTerm(uint64(term))
-	if result.ReadResult != nil && isNotFound(err) {
-		return nil, result, nil
-	}
-	if err != nil {
-		return nil, result, err
+	missing := result.ReadResult != nil && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) // the body is then empty
+	if err != nil && !missing {
+		return nil, err
 	}
 	record := &etcdserverpb.LeaseTimeToLiveResponse{}
-	if err := proto.Unmarshal(result.Body, record); err != nil {
-		return nil, result, err
-	}
-	if record.GrantedTTL == 0 {
-		return nil, result, nil
-	}
-	return record, result, nil
+	err = proto.Unmarshal(result.Body, record)
+	record.Header = s.Edge.Header(result.Revision, uint64(result.Term))
+	return record, err
 }
 
 // LeaseLeases lists leases, the soonest to expire first.

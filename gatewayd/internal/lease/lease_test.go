@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,6 +52,8 @@ type lessor struct {
 	hold chan struct{}
 	// broken, when set, is the error of every call while the lessor is not primary.
 	broken error
+	// revision is that of TimeToLive. Releases up to 0.6.0 send 0.
+	revision int64
 }
 
 func (l *lessor) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
@@ -102,7 +105,7 @@ func (l *lessor) TimeToLive(_ context.Context, r *leasepb.TimeToLiveRequest) (*l
 	if !l.primary {
 		return nil, cmp.Or(l.broken, errs.ErrNotPrimary)
 	}
-	resp := &leasepb.TimeToLiveResponse{}
+	resp := &leasepb.TimeToLiveResponse{Revision: l.revision, RaftTerm: 4}
 	for _, id := range r.Ids {
 		left, granted := int64(-1), l.ttls[id]
 		if granted > 0 {
@@ -135,6 +138,7 @@ type members struct {
 	lessors   []*lessor
 	servers   []*inproc.Server
 	penalties cluster.Penalties
+	cutOff    atomic.Bool // hides the leader
 }
 
 func newMembers(n int) *members {
@@ -156,8 +160,11 @@ func (m *members) stop() {
 
 func (m *members) View() cluster.View {
 	v := cluster.View{Leader: m.leader}
+	if m.cutOff.Load() {
+		v.Leader = 0
+	}
 	for i := range m.lessors {
-		v.Members = append(v.Members, cluster.Member{Member: &consensuspb.Member{Id: uint64(i + 1)}})
+		v.Members = append(v.Members, cluster.Member{Member: &consensuspb.Member{Id: uint64(i + 1)}, Reachable: !m.cutOff.Load()})
 	}
 	return v
 }
@@ -328,6 +335,36 @@ func TestTimeToLive(t *testing.T) {
 	list, err := g.client.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{})
 	if err != nil || len(list.Leases) != 3 || list.Leases[0].ID != 9 || list.Leases[2].ID != -5 || list.Header.Revision != 15 {
 		t.Errorf("leases: %v %v", list, err)
+	}
+}
+
+func TestTimeToLiveReadsAStoreOnlyIfTheLessorIsNotEnough(t *testing.T) {
+	const atStore = 15 // the revision shows which daemon has served the request
+	for name, c := range map[string]struct {
+		id, lessorRevision, floor int64
+		keys, down                bool
+		ttl, granted, revision    int64
+		err                       error
+	}{
+		"lease":               {id: 2, lessorRevision: 14, floor: 14, ttl: 19, granted: 20, revision: 14},
+		"no lease":            {id: 99, lessorRevision: 14, ttl: -1, revision: 14},
+		"keys":                {id: 2, lessorRevision: 14, keys: true, ttl: 19, granted: 20, revision: atStore},
+		"older release":       {id: 2, ttl: 19, granted: 20, revision: atStore},
+		"old revision":        {id: 2, lessorRevision: 14, floor: atStore, ttl: 19, granted: 20, revision: atStore},
+		"no lessor":           {id: 2, down: true, err: rpctypes.ErrGRPCUnhealthy},
+		"no lessor, no lease": {id: 99, down: true, ttl: -1, revision: atStore},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g := start(t, 1, time.Minute)
+			g.lessors[0].revision = c.lessorRevision
+			g.lessors[0].broken = errs.ErrNotReady
+			g.lessors[0].set(!c.down)
+			g.edge.Floor.Raise(c.floor, 0)
+			resp, err := g.client.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: c.id, Keys: c.keys})
+			if !errors.Is(err, c.err) || resp.GetTTL() != c.ttl || resp.GetGrantedTTL() != c.granted || resp.GetHeader().GetRevision() != c.revision {
+				t.Errorf("got %v, %v; want %+v", resp, err, c)
+			}
+		})
 	}
 }
 
@@ -567,6 +604,7 @@ func TestKeepAliveOfClientv3WithoutLessorsIsUnavailableAtOnce(t *testing.T) {
 
 func TestKeepAliveGivesUpWithoutPrimary(t *testing.T) {
 	g := start(t, 3, 150*time.Millisecond)
+	g.cutOff.Store(true)
 	s := g.keepAlive(t)
 	if err := s.Send(&pb.LeaseKeepAliveRequest{ID: 2}); err != nil {
 		t.Fatal(err)
@@ -594,5 +632,17 @@ func TestKeepAliveLeavesASilentPrimary(t *testing.T) {
 	}
 	if len(g.lessors[0].batches) != 0 {
 		t.Error("the silent one answered")
+	}
+}
+
+func TestCutOffGatewayRefusesTimeToLiveOfClientv3(t *testing.T) {
+	g := start(t, 3, time.Minute)
+	g.cutOff.Store(true)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, "3.7")
+	_, err := g.client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: 2})
+	if !errors.Is(err, rpc.ErrCutOff) {
+		t.Errorf("got %v, want %v", err, rpc.ErrCutOff)
 	}
 }

@@ -95,27 +95,20 @@ func renewNothing(ctx context.Context, c leasepb.LessorClient) (*leasepb.KeepAli
 		return nil, err
 	}
 	_ = stream.Send(&leasepb.KeepAliveBatch{}) // Recv returns the reason of a failure
+	_ = stream.CloseSend()                     // the lessor then ends the stream with its response, which saves a reset
 	return stream.Recv()
 }
 
-// TimeToLive is what remains of a lease, -1 when the primary does not know it.
-func (r *Renewer) TimeToLive(ctx context.Context, id int64) (time.Duration, error) {
+// TimeToLive returns the primary lessor's response for one lease.
+func (r *Renewer) TimeToLive(ctx context.Context, id int64) (*leasepb.TimeToLiveResponse, error) {
 	resp, err := atPrimary(ctx, r, 0, func(ctx context.Context, c leasepb.LessorClient) (*leasepb.TimeToLiveResponse, error) {
 		return c.TimeToLive(ctx, &leasepb.TimeToLiveRequest{Ids: []int64{id}})
 	})
-	if err != nil {
-		return 0, err
+	if err == nil && (len(resp.RemainingMs) != 1 || len(resp.Granted) != 1) {
+		return nil, status.Errorf(codes.Unknown, "the lessor returned %d remaining and %d granted times for one lease", len(resp.RemainingMs), len(resp.Granted))
 	}
-	if len(resp.RemainingMs) != 1 {
-		return 0, status.Errorf(codes.Unknown, "the lessor returned %d leases, expected 1", len(resp.RemainingMs))
-	}
-	if resp.RemainingMs[0] < 0 {
-		return -1, nil
-	}
-	return time.Duration(resp.RemainingMs[0]) * time.Millisecond, nil
+	return resp, err
 }
 
 // errNoLessor sends the client to another endpoint.
 var errNoLessor = rpctypes.ErrGRPCUnhealthy
-
-func isNotFound(err error) bool { return errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) }

@@ -87,12 +87,12 @@ func (q *Quorum) led() bool { return q.directory.View().Via() != 0 }
 // cutOff reports whether the gateway reaches no leader, and has reached no majority for an election timeout.
 func (q *Quorum) cutOff() bool { return q.lost.Load() && !q.led() }
 
-// awaitLeader returns nil as soon as a leader can be reached, and context.DeadlineExceeded after the request timeout.
+// AwaitLeader returns nil as soon as a leader can be reached, and context.DeadlineExceeded after the request timeout.
 // It may refuse a request of clientv3 before that, except a RangeStream, which clientv3 does not repeat. A gateway that
 // stops refuses such requests before it closes their connections, because clientv3 would not repeat a write after that.
 //
 // The gateway's own work, such as a health check, does not wait while the gateway is cut off.
-func (q *Quorum) awaitLeader(ctx context.Context) error {
+func (q *Quorum) AwaitLeader(ctx context.Context) error {
 	if q.led() {
 		return nil
 	}
@@ -173,14 +173,14 @@ func (q *Quorum) CheckKeepAlive(ctx context.Context) error {
 	return q.refuseSoon(ctx)
 }
 
-// awaitLeaderFor applies awaitLeader to those calls of clientv3 that would not be refused later. Some of them go directly
+// awaitLeaderFor applies AwaitLeader to those calls of clientv3 that would not be refused later. Some of them go directly
 // to the leader or the primary lessor. Locks and elections make calls of their own, which do not count as clientv3's.
 func (q *Quorum) awaitLeaderFor(ctx context.Context, method string) error {
 	switch method {
 	case etcdserverpb.Cluster_MemberList_FullMethodName:
 		list, _ := request.Of(ctx).Request.(*etcdserverpb.MemberListRequest)
 		if list.GetLinearizable() && Resumes(ctx) {
-			return ReadError(ctx, q.awaitLeader(ctx))
+			return ReadError(ctx, q.AwaitLeader(ctx))
 		}
 	case etcdserverpb.Cluster_MemberAdd_FullMethodName, etcdserverpb.Cluster_MemberRemove_FullMethodName,
 		etcdserverpb.Cluster_MemberUpdate_FullMethodName, etcdserverpb.Cluster_MemberPromote_FullMethodName,
@@ -189,7 +189,7 @@ func (q *Quorum) awaitLeaderFor(ctx context.Context, method string) error {
 		v3electionpb.Election_Campaign_FullMethodName, v3electionpb.Election_Proclaim_FullMethodName,
 		v3electionpb.Election_Leader_FullMethodName, v3electionpb.Election_Resign_FullMethodName:
 		if Resumes(ctx) {
-			return WriteError(NotProposed(q.awaitLeader(ctx)))
+			return WriteError(NotProposed(q.AwaitLeader(ctx)))
 		}
 	}
 	return nil

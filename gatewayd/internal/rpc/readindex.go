@@ -26,7 +26,7 @@ func NewReadIndexes(indexer ReadIndexer, q *Quorum) *ReadIndexes {
 // Wait implements ReadIndexer.
 func (r *ReadIndexes) Wait(ctx context.Context) (logid.ID, logid.Term, error) {
 	defer request.Of(ctx).Lap(request.ReadIndex)
-	err := r.quorum.awaitLeader(ctx)
+	err := r.quorum.AwaitLeader(ctx)
 	if err != nil {
 		return logid.ID{}, 0, err
 	}
