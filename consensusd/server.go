@@ -147,22 +147,28 @@ func (s *server) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Conse
 	}
 }
 
-// GetStatus implements consensuspb.ConsensusServer.
+// GetStatus implements consensuspb.ConsensusServer. A brief status spares frequent polls the members and the settings.
 func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
+	if r.GetBrief() {
+		view, _ := s.c.node.Observe()
+		_, stall := s.c.node.Shortages()
+		return &consensuspb.Status{Role: view.Role, Term: view.Term, Leader: view.Leader, Commit: s.c.hub.Ready(), WriteStall: stall}, nil
+	}
 	st, err := s.c.status()
-	if err == nil {
-		st.LogShortage, st.WriteStall = s.c.node.Shortages()
-		st.LocalStores = int32(s.c.hub.Progress().Locals)
-		for _, m := range st.Members {
-			if !m.Learner && s.c.transport.Trouble(m.Id) != "" {
-				st.Unreached = append(st.Unreached, m.Id)
-			}
+	if err != nil {
+		return nil, err
+	}
+	st.LogShortage, st.WriteStall = s.c.node.Shortages()
+	st.LocalStores = int32(s.c.hub.Progress().Locals)
+	for _, m := range st.Members {
+		if !m.Learner && s.c.transport.Trouble(m.Id) != "" {
+			st.Unreached = append(st.Unreached, m.Id)
 		}
 	}
-	if err == nil && r.GetWithCertificates() {
+	if r.GetWithCertificates() {
 		st.Certificates = trust.Expiries()
 	}
-	return st, err
+	return st, nil
 }
 
 // status returns the node's view with the current log positions.

@@ -1528,6 +1528,7 @@ type GetStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
 	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
+	Brief            bool `protobuf:"varint,2,opt,name=brief,proto3" json:"brief,omitempty"` // requests only role, term, leader, commit and write_stall; releases up to 0.6.0 ignore it
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1565,6 +1566,13 @@ func (*GetStatusRequest) Descriptor() ([]byte, []int) {
 func (x *GetStatusRequest) GetWithCertificates() bool {
 	if x != nil {
 		return x.WithCertificates
+	}
+	return false
+}
+
+func (x *GetStatusRequest) GetBrief() bool {
+	if x != nil {
+		return x.Brief
 	}
 	return false
 }
@@ -2469,9 +2477,10 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\"\x10\n" +
-	"\x0eObserveRequest\"?\n" +
+	"\x0eObserveRequest\"U\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xad\f\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\x12\x14\n" +
+	"\x05brief\x18\x02 \x01(\bR\x05brief\"\xad\f\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +

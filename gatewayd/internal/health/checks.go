@@ -34,10 +34,9 @@ type Checks struct {
 }
 
 // Read implements httpapi.Checker.
-func (h *Checks) Read(ctx context.Context, serializable bool) (err error) {
+func (h *Checks) Read(ctx context.Context, serializable bool) (at logid.ID, err error) {
 	ctx, cancel := h.Edge.Limit(ctx)
 	defer cancel()
-	var at logid.ID
 	if !serializable {
 		at, _, err = h.Index.Wait(ctx)
 	}
@@ -45,15 +44,15 @@ func (h *Checks) Read(ctx context.Context, serializable bool) (err error) {
 		err = h.Edge.Reach(ctx, h.Reader, at)
 	}
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return ctx.Err()
+		return at, ctx.Err()
 	}
-	return err
+	return at, err
 }
 
 // AwaitRead returns when a linearizable read succeeds, or with the last error when ctx ends.
 func (h *Checks) AwaitRead(ctx context.Context, retry time.Duration) error {
 	for {
-		err := h.Read(ctx, false)
+		_, err := h.Read(ctx, false)
 		if err == nil {
 			return nil
 		}
@@ -123,7 +122,7 @@ func (h *Checks) WriteStall(ctx context.Context) string {
 	var status *consensuspb.Status
 	leader, err := h.Directory.Consensus(h.Directory.View().Leader)
 	if err == nil {
-		status, _ = leader.GetStatus(ctx, &consensuspb.GetStatusRequest{}) // a read reveals a failed leader
+		status, _ = leader.GetStatus(ctx, &consensuspb.GetStatusRequest{Brief: true}) // a read reveals a failed leader
 	}
 	if status.GetWriteStall() == "" && h.Overview.Stalled() {
 		return overview.NoOutcomes
@@ -132,7 +131,7 @@ func (h *Checks) WriteStall(ctx context.Context) string {
 }
 
 // CaughtUp implements httpapi.Checker. A gateway that has chosen its member does not depend on that member.
-func (h *Checks) CaughtUp(ctx context.Context) error {
+func (h *Checks) CaughtUp(ctx context.Context, at logid.ID) error {
 	if h.Configured == "" {
 		return nil
 	}
@@ -142,7 +141,9 @@ func (h *Checks) CaughtUp(ctx context.Context) error {
 	}
 	ctx, cancel := h.Edge.Limit(ctx)
 	defer cancel()
-	at, _, err := h.Index.Wait(ctx)
+	if at.IsZero() {
+		at, _, err = h.Index.Wait(ctx)
+	}
 	if err != nil {
 		return err
 	}

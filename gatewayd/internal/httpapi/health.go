@@ -8,8 +8,11 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // Checker answers what health checks ask, without anybody's permission.
@@ -31,12 +34,12 @@ type Checker interface {
 	// ExpiredCertificate returns a text if the certificate of the client port has expired, or "".
 	ExpiredCertificate() string
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
-	// not be a pending voter, and its store must have all acknowledged writes.
-	CaughtUp(context.Context) error
+	// not be a pending voter, and its store must reach the read index at. If at is zero, CaughtUp obtains a read index.
+	CaughtUp(ctx context.Context, at logid.ID) error
 	// HasLessor reports whether a primary lessor responds within the time of a request.
 	HasLessor(context.Context) bool
-	// Read reads a key, linearizably or not, within the time of a request.
-	Read(ctx context.Context, serializable bool) error
+	// Read reads a key within the time of a request. It returns the read index, which is zero for a serializable read.
+	Read(ctx context.Context, serializable bool) (logid.ID, error)
 	// Count is told of every check: kind is health, livez or readyz.
 	Count(kind, name string, ok bool)
 }
@@ -49,35 +52,37 @@ type check struct {
 
 type checks struct{ Checker }
 
-func newChecks(c Checker) *checks { return &checks{c} }
-
-func (c *checks) handle(mux *http.ServeMux) {
+func (c checks) handle(mux *http.ServeMux) {
 	mux.HandleFunc("/health", c.serveHealth)
-	local := check{"serializable_read", func(ctx context.Context) error { return c.Read(ctx, true) }}
-	c.handleKind(mux, "livez", check{local.name, c.alive})
+	c.handleKind(mux, "livez", check{"serializable_read", c.alive})
 	c.handleKind(mux, "readyz",
 		check{"data_corruption", c.corruption},
-		local,
-		check{"linearizable_read", func(ctx context.Context) error { return c.Read(ctx, false) }},
+		check{"serializable_read", func(ctx context.Context) error { return c.read(ctx, true) }},
+		check{"linearizable_read", func(ctx context.Context) error { return c.read(ctx, false) }},
 		check{"non_learner", func(context.Context) error {
 			if c.IsLearner() {
 				return errors.New("not supported for learner")
 			}
 			return nil
 		}},
-		check{"caught_up", c.CaughtUp},
+		check{"caught_up", func(ctx context.Context) error { return c.CaughtUp(ctx, logid.ID{}) }},
 	)
 }
 
+func (c checks) read(ctx context.Context, serializable bool) error {
+	_, err := c.Read(ctx, serializable)
+	return err
+}
+
 // alive passes if a store serves a read, or if a restart would not help.
-func (c *checks) alive(ctx context.Context) error {
+func (c checks) alive(ctx context.Context) error {
 	if c.MustKeepRunning(ctx) || c.LacksStores(ctx) {
 		return nil
 	}
-	return c.Read(ctx, true)
+	return c.read(ctx, true)
 }
 
-func (c *checks) corruption(ctx context.Context) error {
+func (c checks) corruption(ctx context.Context) error {
 	alarms, err := c.Alarms(ctx)
 	if err != nil {
 		return err
@@ -91,7 +96,7 @@ func (c *checks) corruption(ctx context.Context) error {
 }
 
 // handleKind serves all checks at /kind and each at /kind/name.
-func (c *checks) handleKind(mux *http.ServeMux, kind string, all ...check) {
+func (c checks) handleKind(mux *http.ServeMux, kind string, all ...check) {
 	mux.HandleFunc("/"+kind, func(w http.ResponseWriter, r *http.Request) {
 		excluded := r.URL.Query()["exclude"]
 		if slices.Contains(excluded, "linearizable_read") { // a probe for etcd excludes it to pass without a quorum
@@ -104,7 +109,7 @@ func (c *checks) handleKind(mux *http.ServeMux, kind string, all ...check) {
 	}
 }
 
-func (c *checks) serveChecks(w http.ResponseWriter, r *http.Request, kind string, run []check) {
+func (c checks) serveChecks(w http.ResponseWriter, r *http.Request, kind string, run []check) {
 	if !isGet(w, r) {
 		return
 	}
@@ -133,7 +138,7 @@ func (c *checks) serveChecks(w http.ResponseWriter, r *http.Request, kind string
 }
 
 // serveHealth is /health, the older one: alarms, leader, and a read.
-func (c *checks) serveHealth(w http.ResponseWriter, r *http.Request) {
+func (c checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if !isGet(w, r) {
 		return
 	}
@@ -145,24 +150,21 @@ func (c *checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 
 // writeHealth writes the response of /health. An empty reason means healthy.
 func writeHealth(w http.ResponseWriter, reason string) {
-	body, err := json.Marshal(struct {
+	body, _ := json.Marshal(struct { // strings always have an encoding
 		Health string `json:"health"`
 		Reason string `json:"reason"`
 	}{fmt.Sprint(reason == ""), reason})
-	switch {
-	case err != nil:
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-	case reason != "":
+	if reason != "" {
 		http.Error(w, string(body), http.StatusServiceUnavailable)
-	default:
-		w.Write(body)
+		return
 	}
+	w.Write(body)
 }
 
 // unhealthy returns the first reason why /health fails, or "". The serializable form is a liveness probe, so it
 // passes if a restart would do harm. Only the other form needs writes and a lessor. /readyz needs neither, because
 // the gateway still serves reads.
-func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable bool) string {
+func (c checks) unhealthy(ctx context.Context, excluded []string, serializable bool) string {
 	if serializable && c.MustKeepRunning(ctx) {
 		return ""
 	}
@@ -178,7 +180,14 @@ func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable 
 	if !serializable && !c.HasLeader() {
 		return "RAFT NO LEADER"
 	}
-	if err := c.Read(ctx, serializable); err != nil {
+	stall := sync.OnceValue(func() string { return c.WriteStall(ctx) })
+	lessorOK := sync.OnceValue(func() bool { return slices.Contains(excluded, "NOLESSOR") || c.HasLessor(ctx) })
+	if !serializable { // both requests travel with that for the read index, so the leader's process wakes once
+		go stall()
+		go lessorOK()
+	}
+	at, err := c.Read(ctx, serializable)
+	if err != nil {
 		return "RANGE ERROR:" + err.Error() + c.Cause(ctx)
 	}
 	if serializable {
@@ -188,14 +197,14 @@ func (c *checks) unhealthy(ctx context.Context, excluded []string, serializable 
 	if expired != "" && !slices.Contains(excluded, "EXPIRED") {
 		return "EXPIRED:" + expired
 	}
-	stall := c.WriteStall(ctx)
-	if stall != "" && !slices.Contains(excluded, "NOWRITES") {
-		return "NOWRITES:" + stall
+	if stall() != "" && !slices.Contains(excluded, "NOWRITES") {
+		return "NOWRITES:" + stall()
 	}
-	if err := c.CaughtUp(ctx); err != nil {
+	err = c.CaughtUp(ctx, at)
+	if err != nil {
 		return "NOT CAUGHT UP:" + err.Error()
 	}
-	if !slices.Contains(excluded, "NOLESSOR") && !c.HasLessor(ctx) {
+	if !lessorOK() {
 		return "NOLESSOR:keep-alives fail, and leases and locks do not expire"
 	}
 	return ""

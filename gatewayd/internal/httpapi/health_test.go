@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // memberState is a Checker with fixed results.
@@ -19,8 +21,8 @@ type memberState struct {
 }
 
 func (s memberState) MustKeepRunning(context.Context) bool                      { return s.repairing }
-func (s memberState) CaughtUp(context.Context) error                            { return s.behind }
-func (s memberState) Read(context.Context, bool) error                          { return s.read }
+func (s memberState) CaughtUp(context.Context, logid.ID) error                  { return s.behind }
+func (s memberState) Read(context.Context, bool) (logid.ID, error)              { return logid.ID{}, s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
 func (memberState) LacksStores(context.Context) bool                            { return false }
 func (memberState) Cause(context.Context) string                                { return "" }

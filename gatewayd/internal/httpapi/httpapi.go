@@ -80,7 +80,7 @@ func NewMetrics(d Deps) http.Handler {
 const scrapeBytes = 3 << 19
 
 func handleRest(mux *http.ServeMux, d Deps) {
-	newChecks(d.Health).handle(mux)
+	checks{d.Health}.handle(mux)
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, r *http.Request) {
 		defer flow.Hold(r.Context(), scrapeBytes)()
 		d.Metrics.ServeHTTP(w, r)

@@ -18,13 +18,11 @@ import (
 // The value exceeds any store, and a script can multiply it by a percentage without an overflow.
 const noQuotaBytes = 1 << 50
 
-// askMax bounds each of the two questions behind a Status, so that it answers
-// soon about a member that is down.
+// askMax limits the requests behind a Status, so that it responds soon if the member is down.
 const askMax = time.Second
 
-// Status tells about the member that the gateway speaks for. It needs neither a
-// leader nor the member to be up: what cannot be known is left out and said so
-// in errors.
+// Status describes the gateway's member. It needs neither a leader nor a running member: the response omits what is
+// unknown, and lists the failed requests in its errors.
 func (s *Server) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) (*etcdserverpb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
@@ -95,7 +93,7 @@ func (s *Server) consensusStatus(ctx context.Context) (*consensuspb.Status, erro
 	if err != nil {
 		return nil, err
 	}
-	return client.GetStatus(ctx, &consensuspb.GetStatusRequest{})
+	return client.GetStatus(ctx, &consensuspb.GetStatusRequest{Brief: true})
 }
 
 func (s *Server) storeStatus(ctx context.Context) (*storepb.Status, error) {

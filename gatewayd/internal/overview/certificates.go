@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"time"
 
@@ -18,11 +19,12 @@ const expiryNotice = 28 * 24 * time.Hour
 
 // ExpiredCertificate returns a text if the certificate of the local client port has expired, and otherwise "".
 func (s *Server) ExpiredCertificate() string {
-	if s.CertFile == "" || trust.Expiries()[s.CertFile] == 0 { // a pipe cannot be read again
+	info, err := os.Stat(s.CertFile)
+	if err != nil || !info.Mode().IsRegular() { // a pipe cannot be read again
 		return ""
 	}
 	chain := trust.ReadCertificates(s.CertFile)
-	if len(chain) == 0 || time.Now().Before(chain[0].NotAfter) {
+	if len(chain) == 0 || time.Now().Before(chain[0].NotAfter) || trust.Expiries()[s.CertFile] == 0 { // 0: no port uses the file
 		return ""
 	}
 	return "the certificate of the client port has expired, so new connections fail"

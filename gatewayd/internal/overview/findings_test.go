@@ -77,3 +77,29 @@ func TestOnlyAnExpiredLeafCertificatePages(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckOfAValidCertificateReadsNoOtherFile(t *testing.T) {
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	write := func(left time.Duration) string {
+		path := filepath.Join(t.TempDir(), "server.crt")
+		template := &x509.Certificate{NotAfter: time.Now().Add(left)}
+		der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+		err = errors.Join(err, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	s := &Server{CertFile: write(time.Hour)}
+	trust.Track(transport.TLSInfo{CertFile: s.CertFile, ClientCertFile: write(time.Hour), TrustedCAFile: write(time.Hour)})
+	oneFile := testing.AllocsPerRun(20, func() { trust.ReadCertificates(s.CertFile) })
+	got := testing.AllocsPerRun(20, func() { s.ExpiredCertificate() })
+	if got >= 2*oneFile {
+		t.Errorf("the check makes %v allocations, and reading one file makes %v", got, oneFile)
+	}
+
+	s.CertFile = write(-time.Hour)
+	if s.ExpiredCertificate() != "" {
+		t.Error("a certificate that no port uses is reported")
+	}
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 // loneStore is a cluster with one member, of which only the store runs.
@@ -47,7 +48,7 @@ func TestFrozenMemberDoesNotDelayStaleSummary(t *testing.T) {
 		s, request := &Server{Directory: store}, &gatewaypb.GetRequest{AllowStale: true}
 		s.Reports = func(context.Context, bool) (fleet.Reports, error) { return fleet.Reports{}, errDown }
 		s.Stalled = func() bool { return false }
-		s.Read = func(context.Context, bool) error { return errDown }
+		s.Read = func(context.Context, bool) (logid.ID, error) { return logid.ID{}, errDown }
 		s.AwaitLessor = func(context.Context) error { return errDown }
 		first, _ := s.Get(t.Context(), request)
 		store.frozen = true

@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/logid"
 )
 
 const (
@@ -56,7 +57,7 @@ type Server struct {
 	// AwaitLessor is the AwaitPrimary method of lease.Renewer.
 	AwaitLessor func(context.Context) error
 	// Read is the Read method of health.Checks.
-	Read func(ctx context.Context, serializable bool) error
+	Read func(ctx context.Context, serializable bool) (logid.ID, error)
 	// Stalled is the Stalled method of the gateway's session.
 	Stalled func() bool
 	// RequiresCertificates is true if the local gateway verifies client certificates.
@@ -118,7 +119,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		})
 	}
 	var readErr, lessorErr error
-	asked.Go(func() { readErr = s.Read(ctx, false) })
+	asked.Go(func() { _, readErr = s.Read(ctx, false) })
 	asked.Go(func() { lessorErr = s.AwaitLessor(ctx) })
 	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
