@@ -63,6 +63,8 @@ type Deps struct {
 	Log *slog.Logger
 	// Metrics; nil keeps them to itself.
 	Metrics prometheus.Registerer
+	// CallMetrics, if set, replaces Metrics for etcd's thousand series about RPCs. It should add no label, which would slow each scrape.
+	CallMetrics prometheus.Registerer
 	// Gatherer is what /metrics shows; nil is nothing.
 	Gatherer prometheus.Gatherer
 	Dialer   dial.Dialer

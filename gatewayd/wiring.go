@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -76,7 +77,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	logs []request.Observer,
 ) (stages []daemon.Stage, ready func(context.Context) error, err error) {
 	b := newBackend(c, d, directory, selector.Gateway.Name, id.MemberID)
-	calls := rpc.NewMetrics(d.Metrics, c.ExtensiveMetrics)
+	calls := rpc.NewMetrics(cmp.Or(d.CallMetrics, d.Metrics), c.ExtensiveMetrics)
 	edge := rpc.New(rpc.Config{
 		Identity: id, Directory: directory, Quorum: b.quorum, Metrics: calls, StaleTolerable: b.staleness.Tolerable,
 		RequestTimeout: c.requestTimeout(), ElectionTimeout: c.ElectionTimeout, LearnerWatches: c.LearnerWatches,

@@ -7,7 +7,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
-	"google.golang.org/protobuf/proto"
 )
 
 // etcdNames are metrics of ours that mean what one of etcd's does.
@@ -70,13 +69,13 @@ func WithEtcdNames(g prometheus.Gatherer) prometheus.Gatherer {
 	})
 }
 
-// asEtcdFamily returns a copy of f with the given name and without DaemonLabel and MemberLabel.
+// asEtcdFamily returns a shallow copy of f with the given name and without DaemonLabel and MemberLabel.
 // Collectors share their label slices with the gathered metrics, so f must not be modified.
 func asEtcdFamily(f *dto.MetricFamily, name string) *dto.MetricFamily {
-	f = proto.CloneOf(f)
-	f.Name = &name
-	for _, m := range f.Metric {
-		m.Label = slices.DeleteFunc(m.Label, func(l *dto.LabelPair) bool { return l.GetName() == DaemonLabel || l.GetName() == MemberLabel })
+	metrics := make([]*dto.Metric, len(f.Metric))
+	for i, m := range f.Metric {
+		labels := slices.DeleteFunc(slices.Clone(m.Label), func(l *dto.LabelPair) bool { return l.GetName() == DaemonLabel || l.GetName() == MemberLabel })
+		metrics[i] = &dto.Metric{Label: labels, Gauge: m.Gauge, Counter: m.Counter, Summary: m.Summary, Untyped: m.Untyped, Histogram: m.Histogram, TimestampMs: m.TimestampMs}
 	}
-	return f
+	return &dto.MetricFamily{Name: &name, Help: f.Help, Type: f.Type, Unit: f.Unit, Metric: metrics}
 }

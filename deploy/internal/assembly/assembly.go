@@ -139,7 +139,7 @@ func Open(c Config, d Deps) (*Member, error) {
 	}
 	m.Gateway, err = gatewayd.New(*c.Gateway, gatewayd.Deps{
 		Log: log("gatewayd"), Metrics: metrics("gatewayd"), Gatherer: d.Gatherer, Dialer: d.Dialer, Network: d.Network,
-		Directory: m.directory,
+		Directory: m.directory, CallMetrics: d.Metrics,
 	})
 	if err != nil {
 		return m, err
