@@ -50,7 +50,8 @@ func TestOrderReturnsWhenTheKeysFitAgain(t *testing.T) {
 			margin.delete(k)
 			maintain(k)
 			now := k.Revision()
-			if n := k.Count(nil, nil, 0).N; k.Settled() || n != int64(len(kept)) {
+			n := k.Count(nil, nil, 0).N
+			if k.Settled() || n != int64(len(kept)) {
 				t.Fatalf("after the deletes: Settled = %t, with %d keys", k.Settled(), n)
 			}
 			outdated := k.Fill(margin, now-1) || k.Filled(now-1)
@@ -84,6 +85,19 @@ func TestFailedWarmUpIsNotRepeated(t *testing.T) {
 	}
 }
 
+func TestRenewContinuesAnUnfinishedCount(t *testing.T) {
+	stored := putBatch(New(Config{}), "a", 2000)
+	k := borrowing()
+	k.Reset()
+	k.Begin().Commit(1)
+	k.Expect(int64(len(stored)))
+	k.Fill(stored[:10], 1)
+	maintain(k)
+	if !k.Partial() || string(k.Cursor()) != string(stored[9].Key)+"\x00" {
+		t.Errorf("Partial = %t, with the cursor %q", k.Partial(), k.Cursor())
+	}
+}
+
 func TestRenewWaitsForTheSourceAndForTheEndOfACommand(t *testing.T) {
 	k := borrowing()
 	items := putBatch(k, "a", 2000)
@@ -96,7 +110,8 @@ func TestRenewWaitsForTheSourceAndForTheEndOfACommand(t *testing.T) {
 	w.Delete(items[0].Key, 3)
 	w.Pause(3)
 	k.Renew()
-	if n := k.Count(nil, nil, 0).N; n != 0 {
+	n := k.Count(nil, nil, 0).N
+	if n != 0 {
 		t.Errorf("a reader counts %d keys within a command", n)
 	}
 }

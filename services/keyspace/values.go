@@ -134,7 +134,8 @@ func (k *Keyspace) Offer(it *Item) {
 		return
 	}
 	defer k.mu.Unlock()
-	if e := k.mu.items.find(text(it.Key)); e != nil && e.mod == it.Mod {
+	e := k.mu.items.find(text(it.Key))
+	if e != nil && e.mod == it.Mod {
 		e.place = k.mu.values.offer(e.place, it.Value)
 	}
 }

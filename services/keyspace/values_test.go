@@ -89,7 +89,8 @@ func TestValueCacheKeepsWhatIsRead(t *testing.T) {
 	hot := putBatch(k, "hot", 100)
 	later := putBatch(k, "later", 500)
 	cold := putBatch(k, "cold", 3000)
-	if used := k.Bytes() - k.mu.bytes; used > size/writtenShare {
+	used := k.Bytes() - k.mu.bytes
+	if used > size/writtenShare {
 		t.Errorf("values that nobody has read take %d bytes", used)
 	}
 	hot.read(k)

@@ -181,7 +181,8 @@ func (s *Store) moveToIndex(b *buffer, end uint64, rest func()) error {
 	var now *view
 	s.publish(func(v *view) {
 		v.setBlocks(blocks)
-		if added := b.all(); len(added) > 0 {
+		added := b.all()
+		if len(added) > 0 {
 			v.later = added[len(added)-1].stamp
 		}
 		v.indexed, v.buffers, now = end, v.buffers[:1:1], v
