@@ -100,11 +100,8 @@ func (s *state) giveUp(block int) {
 	} else {
 		s.index = newIndex(block, s.order, s.filled, s.cursor)
 	}
-	s.needed = 0
+	s.needed = s.bytes
 	for e := range s.order.ascend("", bound{}, true) {
-		if e.exists() {
-			s.needed += s.cost(e)
-		}
 		s.evictable.Push(e.id)
 	}
 	s.order, s.stale = nil, nil

@@ -83,7 +83,7 @@ type state struct {
 	committed int64
 	bytes     int64
 	budget    int64
-	// needed is a lower bound of the budget that all existing keys of a partial keyspace would take.
+	// needed estimates the budget for all keys: the bytes when the order was dropped, plus later creates, minus later deletes.
 	needed int64
 	// paused is true between two steps of a command. Nothing is known then.
 	paused bool
@@ -327,9 +327,13 @@ func (k *Keyspace) evictSome(committed int64) (more bool) {
 	return s.triesOwed > 0
 }
 
-// spend enforces the budget. It first drops the order, and then evicts unused entries that the source has.
+// spend enforces the budget. It first forgets deleted keys, then drops the order, and then evicts unused entries that the
+// source has.
 func (s *state) spend(c *Config) {
 	budget := s.budget
+	for s.bytes > budget && s.complete() && s.recent.ring.Len() > 0 && s.recent.ring.At(0).revision <= s.committed {
+		s.forget(s.recent.pop())
+	}
 	if s.bytes <= budget {
 		return
 	}

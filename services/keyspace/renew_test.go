@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -64,6 +65,24 @@ func TestOrderReturnsWhenTheKeysFitAgain(t *testing.T) {
 				t.Error("the order has not returned")
 			}
 		})
+	}
+}
+
+func TestShortLivedKeysCauseNoWarmUp(t *testing.T) {
+	for _, filled := range []bool{true, false} {
+		k := borrowing()
+		putBatch(k, "a", 500)
+		k.mu.filled = filled
+		for i := range 100 {
+			putBatch(k, fmt.Sprint("job", i), 50).delete(k)
+			if k.Partial() { // a warm-up needs the entries of all deleted keys
+				k.Filled(k.Revision())
+			}
+			maintain(k)
+		}
+		if k.Complete() != filled || k.mu.began != 0 {
+			t.Errorf("filled = %t: Complete = %t, and a warm-up began at revision %d", filled, k.Complete(), k.mu.began)
+		}
 	}
 }
 
