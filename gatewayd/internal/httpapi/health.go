@@ -180,10 +180,8 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	if !serializable && !c.HasLeader() {
 		return "RAFT NO LEADER"
 	}
-	stall := sync.OnceValue(func() string { return c.WriteStall(ctx) })
 	lessorOK := sync.OnceValue(func() bool { return slices.Contains(excluded, "NOLESSOR") || c.HasLessor(ctx) })
-	if !serializable { // both requests travel with that for the read index, so the leader's process wakes once
-		go stall()
+	if !serializable { // the request travels with that for the read index, so the leader's process wakes once
 		go lessorOK()
 	}
 	at, err := c.Read(ctx, serializable)
@@ -197,8 +195,9 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	if expired != "" && !slices.Contains(excluded, "EXPIRED") {
 		return "EXPIRED:" + expired
 	}
-	if stall() != "" && !slices.Contains(excluded, "NOWRITES") {
-		return "NOWRITES:" + stall()
+	stall := c.WriteStall(ctx) // after the read, which may have waited for a new leader
+	if stall != "" && !slices.Contains(excluded, "NOWRITES") {
+		return "NOWRITES:" + stall
 	}
 	err = c.CaughtUp(ctx, at)
 	if err != nil {

@@ -6,7 +6,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -75,4 +77,32 @@ func TestStalledWritesAndAnExpiredCertificateFailOnlyHealth(t *testing.T) {
 			}
 		}
 	}
+}
+
+// failover is a member whose read waits for a new leader, which commits no writes.
+type failover struct {
+	memberState
+	elected atomic.Bool
+}
+
+func (f *failover) Read(context.Context, bool) (logid.ID, error) {
+	synctest.Wait()
+	f.elected.Store(true)
+	return logid.ID{}, nil
+}
+
+func (f *failover) WriteStall(context.Context) string {
+	if f.elected.Load() {
+		return "the disk is full"
+	}
+	return ""
+}
+
+func TestHealthAsksTheLeaderThatHasServedItsRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reason := checks{&failover{}}.unhealthy(t.Context(), nil, false)
+		if reason != "NOWRITES:the disk is full" {
+			t.Errorf("the reason is %q", reason)
+		}
+	})
 }

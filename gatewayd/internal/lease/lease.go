@@ -20,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -141,31 +142,40 @@ func (s *Server) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeT
 	return resp, nil
 }
 
-// timeToLive asks the primary lessor, whose response is linearizable. It also reads a store if the request needs keys, or
-// if the lessor has failed or has sent no current revision. A store is enough to report that a lease does not exist.
-func (s *Server) timeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (resp *etcdserverpb.LeaseTimeToLiveResponse, err error) {
-	err = s.Quorum.AwaitLeader(ctx) // a gateway that is cut off sends the client to another endpoint
+// timeToLive first asks only the primary lessor, whose response is linearizable. It reads a store if the request needs keys,
+// or if the lessor is overdue or sends no current revision. A store is enough to report that a lease does not exist.
+func (s *Server) timeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeToLiveRequest) (*etcdserverpb.LeaseTimeToLiveResponse, error) {
+	err := s.Quorum.AwaitLeader(ctx) // a gateway that is cut off sends the client to another endpoint
 	if err != nil {
 		return nil, err
 	}
-	floor := max(1, s.Edge.Floor.Revision())
-	left, lessorErr := s.Renewer.TimeToLive(ctx, r.ID)
-	if r.Keys || lessorErr != nil || left.Revision < floor {
-		resp, err = s.record(ctx, r)
-	} else {
-		resp = &etcdserverpb.LeaseTimeToLiveResponse{Header: s.Edge.Header(left.Revision, left.RaftTerm), GrantedTTL: left.Granted[0]}
+	if !r.Keys {
+		floor := max(1, s.Edge.Floor.Revision())
+		brief, cancel := context.WithTimeout(ctx, cluster.Patience)
+		left, err := s.Renewer.TimeToLive(brief, r.ID)
+		cancel()
+		if err == nil && left.Revision >= floor {
+			return ttlResponse(s.Edge.Header(left.Revision, left.RaftTerm), r.ID, left, nil), nil
+		}
 	}
-	switch {
-	case err != nil:
+	record, err := s.record(ctx, r)
+	var left *leasepb.TimeToLiveResponse
+	if err == nil && record.GrantedTTL != 0 {
+		left, err = s.Renewer.TimeToLive(ctx, r.ID)
+	}
+	if err != nil {
 		return nil, err
-	case resp.GrantedTTL != 0 && lessorErr != nil:
-		return nil, lessorErr
-	case resp.GrantedTTL == 0 || left.RemainingMs[0] < 0:
-		return &etcdserverpb.LeaseTimeToLiveResponse{Header: resp.Header, ID: r.ID, TTL: -1}, nil
 	}
-	resp.ID = r.ID
-	resp.TTL = left.RemainingMs[0] / time.Second.Milliseconds()
-	return resp, nil
+	return ttlResponse(record.Header, r.ID, left, record.Keys), nil
+}
+
+// ttlResponse converts the lessor's response, which may be nil for a lease that does not exist.
+func ttlResponse(header *etcdserverpb.ResponseHeader, id int64, left *leasepb.TimeToLiveResponse, keys [][]byte) *etcdserverpb.LeaseTimeToLiveResponse {
+	if left == nil || left.RemainingMs[0] < 0 {
+		return &etcdserverpb.LeaseTimeToLiveResponse{Header: header, ID: id, TTL: -1}
+	}
+	seconds := left.RemainingMs[0] / time.Second.Milliseconds()
+	return &etcdserverpb.LeaseTimeToLiveResponse{Header: header, ID: id, TTL: seconds, GrantedTTL: left.Granted[0], Keys: keys}
 }
 
 // record reads a lease from a store, linearizably, and adds a header. GrantedTTL is 0 if the lease does not exist.

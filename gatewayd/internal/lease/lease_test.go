@@ -342,25 +342,30 @@ func TestTimeToLiveReadsAStoreOnlyIfTheLessorIsNotEnough(t *testing.T) {
 	const atStore = 15 // the revision shows which daemon has served the request
 	for name, c := range map[string]struct {
 		id, lessorRevision, floor int64
-		keys, down                bool
+		keys, down, claiming      bool
 		ttl, granted, revision    int64
 		err                       error
 	}{
-		"lease":               {id: 2, lessorRevision: 14, floor: 14, ttl: 19, granted: 20, revision: 14},
-		"no lease":            {id: 99, lessorRevision: 14, ttl: -1, revision: 14},
-		"keys":                {id: 2, lessorRevision: 14, keys: true, ttl: 19, granted: 20, revision: atStore},
-		"older release":       {id: 2, ttl: 19, granted: 20, revision: atStore},
-		"old revision":        {id: 2, lessorRevision: 14, floor: atStore, ttl: 19, granted: 20, revision: atStore},
-		"no lessor":           {id: 2, down: true, err: rpctypes.ErrGRPCUnhealthy},
-		"no lessor, no lease": {id: 99, down: true, ttl: -1, revision: atStore},
+		"lease":                {id: 2, lessorRevision: 14, floor: 14, ttl: 19, granted: 20, revision: 14},
+		"no lease":             {id: 99, lessorRevision: 14, ttl: -1, revision: 14},
+		"keys":                 {id: 2, lessorRevision: 14, keys: true, ttl: 19, granted: 20, revision: atStore},
+		"older release":        {id: 2, ttl: 19, granted: 20, revision: atStore},
+		"old revision":         {id: 2, lessorRevision: 14, floor: atStore, ttl: 19, granted: 20, revision: atStore},
+		"no lessor":            {id: 2, down: true, err: rpctypes.ErrGRPCUnhealthy},
+		"no primary, no lease": {id: 99, down: true, claiming: true, ttl: -1, revision: atStore},
+		"no lessor, no lease":  {id: 99, down: true, ttl: -1, revision: atStore},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := start(t, 1, time.Minute)
 			g.lessors[0].revision = c.lessorRevision
-			g.lessors[0].broken = errs.ErrNotReady
+			if !c.claiming {
+				g.lessors[0].broken = errs.ErrNotReady
+			}
 			g.lessors[0].set(!c.down)
 			g.edge.Floor.Raise(c.floor, 0)
-			resp, err := g.client.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: c.id, Keys: c.keys})
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // below the request timeout
+			defer cancel()
+			resp, err := g.client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: c.id, Keys: c.keys})
 			if !errors.Is(err, c.err) || resp.GetTTL() != c.ttl || resp.GetGrantedTTL() != c.granted || resp.GetHeader().GetRevision() != c.revision {
 				t.Errorf("got %v, %v; want %+v", resp, err, c)
 			}

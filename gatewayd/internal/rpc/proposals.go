@@ -45,7 +45,7 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 	record := request.Of(ctx)
 	record.Lap(request.Serve)
 	defer record.Lap(request.Commit)
-	err := p.AwaitLeader(ctx)
+	err := p.awaitLeader(ctx)
 	if err != nil {
 		p.failed.Add(1)
 		return nil, err
@@ -69,8 +69,8 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 // heldWritesMax limits the writes that wait for a leader. The session's queue has the same limit.
 const heldWritesMax = 65536
 
-// AwaitLeader keeps a write out of the session while there is no leader. The write is then certainly not applied if it fails.
-func (p *Proposals) AwaitLeader(ctx context.Context) error {
+// awaitLeader keeps a write out of the session while there is no leader. The write is then certainly not applied if it fails.
+func (p *Proposals) awaitLeader(ctx context.Context) error {
 	if p.quorum.led() {
 		return nil
 	}
