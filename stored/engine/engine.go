@@ -72,7 +72,7 @@ type Engine interface {
 
 	// Size returns the bytes that the engine occupies on disk, and may leave out free space that it will reuse.
 	// The result is part of the database size that the store reports, but not of the space quota. Every
-	// scrape and every Status request of a client calls Size, so it should be fast.
+	// status request calls Size, so it should be fast.
 	Size() int64
 
 	// Close releases the files and stops all goroutines. It need not sync.
