@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -180,9 +179,9 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	if !serializable && !c.HasLeader() {
 		return "RAFT NO LEADER"
 	}
-	lessorOK := sync.OnceValue(func() bool { return slices.Contains(excluded, "NOLESSOR") || c.HasLessor(ctx) })
+	lessorOK := make(chan bool, 1)
 	if !serializable { // the request travels with that for the read index, so the leader's process wakes once
-		go lessorOK()
+		go func() { lessorOK <- slices.Contains(excluded, "NOLESSOR") || c.HasLessor(ctx) }()
 	}
 	at, err := c.Read(ctx, serializable)
 	if err != nil {
@@ -203,7 +202,8 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	if err != nil {
 		return "NOT CAUGHT UP:" + err.Error()
 	}
-	if !lessorOK() {
+	ok := <-lessorOK
+	if !ok {
 		return "NOLESSOR:keep-alives fail, and leases and locks do not expire"
 	}
 	return ""
