@@ -75,10 +75,6 @@ func (k *Keyspace) Filled(at int64) bool {
 		return false
 	}
 	s.filled, s.saved = true, nil
-	for _, key := range s.stale {
-		s.bury(s.items.find(key))
-	}
-	s.stale = nil
 	return true
 }
 
@@ -104,7 +100,7 @@ func (s *state) giveUp(block int) {
 	for e := range s.order.ascend("", bound{}, true) {
 		s.evictable.Push(e.id)
 	}
-	s.order, s.stale = nil, nil
+	s.order = nil
 }
 
 // Crowded receives when Overfull or Renew has work.

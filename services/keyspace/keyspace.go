@@ -106,7 +106,6 @@ type state struct {
 	filled bool
 	began  int64    // the lowest revision that Fill accepts
 	cursor string   // all keys below were filled
-	stale  []string // keys that went, to be buried when the fill is over
 
 	// evictable are the entries of a partial keyspace, longest there first.
 	evictable fifo.Queue[id]
@@ -331,7 +330,7 @@ func (k *Keyspace) evictSome(committed int64) (more bool) {
 // source has.
 func (s *state) spend(c *Config) {
 	budget := s.budget
-	for s.bytes > budget && s.complete() && s.recent.ring.Len() > 0 && s.recent.ring.At(0).revision <= s.committed {
+	for s.bytes > budget && !s.partial() && s.recent.ring.Len() > 0 && s.recent.ring.At(0).revision <= s.committed {
 		s.forget(s.recent.pop())
 	}
 	if s.bytes <= budget {

@@ -68,21 +68,31 @@ func TestOrderReturnsWhenTheKeysFitAgain(t *testing.T) {
 	}
 }
 
-func TestShortLivedKeysCauseNoWarmUp(t *testing.T) {
+func TestShortLivedKeysDoNotDropTheOrder(t *testing.T) {
 	for _, filled := range []bool{true, false} {
 		k := borrowing()
 		putBatch(k, "a", 500)
 		k.mu.filled = filled
 		for i := range 100 {
 			putBatch(k, fmt.Sprint("job", i), 50).delete(k)
-			if k.Partial() { // a warm-up needs the entries of all deleted keys
-				k.Filled(k.Revision())
+			if k.Partial() {
+				t.Fatalf("filled = %t: round %d has dropped the order", filled, i)
 			}
 			maintain(k)
 		}
-		if k.Complete() != filled || k.mu.began != 0 {
-			t.Errorf("filled = %t: Complete = %t, and a warm-up began at revision %d", filled, k.Complete(), k.mu.began)
-		}
+	}
+}
+
+func TestWarmUpDoesNotReviveAForgottenKey(t *testing.T) {
+	k := New(Config{RecentMax: 1})
+	read := putBatch(k, "a", 1)
+	at := k.Revision()
+	read.delete(k)
+	putBatch(k, "b", 2)
+	k.Fill(read, at)
+	it, _, _ := k.Get(read[0].Key)
+	if it.Exists() {
+		t.Error("the deleted key exists")
 	}
 }
 

@@ -1,10 +1,6 @@
 package keyspace
 
-import (
-	"strings"
-
-	"github.com/quartet-kv/quartet/services/clock"
-)
+import "github.com/quartet-kv/quartet/services/clock"
 
 // Writer is one command being applied. Get one from Begin.
 type Writer struct{ k *Keyspace }
@@ -97,30 +93,25 @@ func (s *state) remember(changed *entry, delta int, revision int64) {
 	s.recent.push(changed, delta, revision)
 }
 
-// forget handles a change that has left the recent ones. A complete keyspace no longer needs the entry of a
+// forget handles a change that has left the recent ones. While the keyspace has its order, forget removes the entry of a
 // key that this change has deleted.
 func (s *state) forget(old existence) {
 	s.forgotten = max(s.forgotten, old.revision)
-	e := s.items.at(old.entry)
-	defer s.items.release(e)
-	switch {
-	case s.partial() || old.delta > 0 || e.exists() || e.mod != old.revision:
-	case s.filled:
-		// The end of the fill may have buried this entry, and the key may have a new one.
-		s.bury(s.items.find(s.items.key(e)))
-	default:
-		s.stale = append(s.stale, strings.Clone(s.items.key(e))) // the fill must not bring it back
-	}
-}
-
-// bury forgets a key that went, unless readers may still ask what went since.
-func (s *state) bury(e *entry) {
-	if e == nil || e.exists() || e.mod > s.forgotten {
+	changed := s.items.at(old.entry)
+	defer s.items.release(changed)
+	if s.partial() || old.delta > 0 || changed.exists() || changed.mod != old.revision {
 		return
 	}
-	s.order.remove(e)
-	s.bytes -= s.cost(e)
-	s.items.remove(e)
+	key := s.items.key(changed)
+	if s.items.find(key) != changed {
+		return // the revision has deleted the key twice
+	}
+	if !s.counted(key) {
+		s.began = s.forgotten // an earlier read of the source would bring the key back
+	}
+	s.order.remove(changed)
+	s.bytes -= s.cost(changed)
+	s.items.remove(changed)
 }
 
 // Learn adds an item that the source has returned since the last Committed, for a key that Get did not know. It ignores
