@@ -16,8 +16,11 @@ type burst struct {
 
 func (b *burst) active() bool { return b.previous || b.arrivals >= burstWatchersMin }
 
-// defers reports whether new watchers must wait for the next tick.
-func (b *burst) defers() bool { return b.active() && !b.turn }
+// defers reports whether new watchers must wait, given the number of running readers. Outside a burst they wait for these
+// readers, at most until the next tick. More readers would slow the client's requests, and so hide a burst.
+func (b *burst) defers(readers int) bool {
+	return !b.turn && (b.active() || (b.arrivals > 0 && readers > 0))
+}
 
 // needsTicks reports whether a tick would change the state.
 func (b *burst) needsTicks() bool { return b.previous || b.arrivals > 0 }

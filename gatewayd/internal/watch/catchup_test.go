@@ -27,14 +27,37 @@ func TestAWatcherWithAFullOutboxDoesNotReadTheHistoryRepeatedly(t *testing.T) {
 	}
 }
 
+func TestNewWatchersWaitOneTickForASlowReader(t *testing.T) {
+	w := newWorld(t, ringBytes(0))
+	w.put(put("k", "v"))
+	w.put(put("other", "v"))
+	w.store.set(func(s *memoryStore) { s.applied = 1 }) // all readers wait
+	c := w.client()
+	for range 4 {
+		request := key("k")
+		request.StartRevision = 2
+		c.watch(request)
+	}
+	w.clock.Advance(100 * time.Millisecond)
+	const reads = "quartet_gatewayd_watch_history_reads_total"
+	for w.count(reads) < 2 && w.ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	w.store.set(func(s *memoryStore) { s.applied = 0 })
+	c.events(4)
+	if got := w.count(reads); got != 2 {
+		t.Errorf("%.0f reads, want one for the first watcher and one for the others", got)
+	}
+}
+
 func TestABurstOfOldWatchersSharesOneRead(t *testing.T) {
-	const watchers, revisions, readers = 30, 3000, 4
+	const watchers, revisions, readers = 30, 3000, 1
 	w := newWorld(t, ringBytes(0))
 	for range revisions {
 		w.store.write(put("other", "v"))
 	}
 	w.put(put("k", "v"))
-	w.store.set(func(s *memoryStore) { s.applied = 1 }) // the first readers wait
+	w.store.set(func(s *memoryStore) { s.applied = 1 }) // the first reader waits
 	c := w.client()
 	for i := range int64(watchers) {
 		request := key("k")
