@@ -96,6 +96,20 @@ func TestWarmUpDoesNotReviveAForgottenKey(t *testing.T) {
 	}
 }
 
+func TestKeyDeletedTwiceInOneRevisionIsForgottenOnce(t *testing.T) {
+	k := New(Config{RecentMax: 3})
+	key := putBatch(k, "a", 1)[0].Key
+	w := k.Begin()
+	w.Delete(key, 2)
+	w.Put(Item{Key: key, Create: 2, Mod: 2, Version: 1})
+	w.Delete(key, 2)
+	w.Commit(2)
+	putBatch(k, "b", 3)
+	if want := 3 * Cost(6, 256); k.Bytes() != want {
+		t.Errorf("Bytes = %d, want %d", k.Bytes(), want)
+	}
+}
+
 func TestFailedWarmUpIsNotRepeated(t *testing.T) {
 	k := borrowing()
 	short := putBatch(k, "a", 2000)

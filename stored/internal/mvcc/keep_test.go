@@ -71,7 +71,6 @@ func TestReadsStayRightWhileTheOrderGoesAndReturns(t *testing.T) {
 		s.Apply(storetest.Delete("z", "{"))
 		for !s.Keyspace.Complete() && ctx.Err() == nil {
 			churn()
-			time.Sleep(100 * time.Microsecond)
 		}
 	}
 	cancel()
