@@ -41,8 +41,8 @@ type Config struct {
 	// MemoryBudget is the memory in bytes that the store plans with; 0 selects a default. It
 	// determines KeyspaceBytes, BatchBytesMax, OutcomeBytesMax and RingBytesMax where those are 0.
 	MemoryBudget int64
-	// KeyspaceBytes bounds the present generation of keys in memory; beyond it
-	// answers stay right and get slower.
+	// KeyspaceBytes is the memory for the keys and short values of the current revision. Reads of more keys are
+	// slower. The keys may also borrow a sixth of MemoryBudget, unless KeyspaceBytes is below its default.
 	KeyspaceBytes int64
 	// SyncInterval and SyncBytes bound what a power cut makes the store replay.
 	SyncInterval time.Duration
@@ -124,7 +124,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.MemberConsensus, "member-consensus", c.MemberConsensus, "addresses of consensusd: the local member first, then other members to read the log from while it is unreachable")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "comma-separated URLs of the NATS servers that carry the change feed; if empty, gateways read the changes directly from the stores")
 	memoryPolicy.AddFlag(fs, &c.MemoryBudget)
-	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory in bytes for the keys and short values of the current revision; 0 selects a share of --memory-budget")
+	budget.SizeVar(fs, &c.KeyspaceBytes, "keyspace-bytes", "memory in bytes for the keys and short values of the current revision; unless it is below the default, the keys also borrow from the lookup tables; 0 selects a share of --memory-budget")
 	fs.DurationVar(&c.SyncInterval, "sync-interval", c.SyncInterval, "maximum interval between two checkpoints of the store; after a crash, the store replays the Raft log from its last checkpoint")
 	budget.SizeVar(fs, &c.SyncBytes, "sync-bytes", "number of bytes written after which the store starts a checkpoint without waiting for --sync-interval")
 	budget.SizeVar(fs, &c.BatchBytesMax, "batch-bytes-max", "memory in bytes for the write buffer of the index; 0 selects a share of --memory-budget")

@@ -48,7 +48,8 @@ type sizeFlag struct {
 func (m *Memory) sizeFlags() []sizeFlag {
 	const share = "; 0 selects a share of --memory-budget"
 	return []sizeFlag{
-		{daemon.RoleStored, "keyspace-bytes", &m.KeyspaceBytes, "memory for the keys and short values of the current revision" + share},
+		{daemon.RoleStored, "keyspace-bytes", &m.KeyspaceBytes, "memory for the keys and short values of the current revision; " +
+			"unless it is below the default, the keys also borrow from the lookup tables" + share},
 		{daemon.RoleStored, "batch-bytes-max", &m.BatchBytesMax, "memory for the store's write buffer" + share},
 		{daemon.RoleStored, "outcome-bytes-max", &m.OutcomeBytesMax, "memory for command results (outcomes) that gateways have not acknowledged" + share},
 		{daemon.RoleStored, "ring-bytes-max", &m.RingBytesMax, "memory for the store's recent batches of events" + share},
