@@ -11,7 +11,8 @@ import (
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
-// walk calls each with some existing keys in order, until each returns false. It can be repeated.
+// walk calls each with some existing keys in order, until each returns false. It can be repeated. The items
+// may lack their values.
 type walk func(each func(*keyspace.Item) bool) error
 
 // walkOf returns the walk over the keys of a delete that exist in src after some changes.
@@ -57,10 +58,9 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse, error) {
 	w := &m.write
 	earlier := slices.Clip(w.changes)
-	s, err := m.gatherWalk(walkOf(req, present{m}, earlier))
+	s, err := m.gatherWalk(walkOf(req, metadata{present{m}}, earlier))
 	op := opResponse{kind: fieldOpDelete}
 	if s != nil {
-		s.walk = walkOf(req, metadata{present{m}}, earlier)
 		s.span = kv.SpanOf(req.Key, req.RangeEnd)
 		op.swept = &sweptResponse{sweep: s, state: m.state, req: req}
 		if req.PrevKv {
@@ -80,7 +80,7 @@ func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse
 }
 
 // gatherWalk adds the delete of every key of a walk. If the keys do not fit in memory, it adds and returns a
-// sweep instead.
+// sweep instead, and reads no values.
 func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
 	w := &m.write
 	before, bytesBefore := len(w.changes), w.bytes
@@ -91,6 +91,11 @@ func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
 		}
 		return fits
 	})
+	for i := before; err == nil && fits && i < len(w.changes); i++ {
+		if c := &w.changes[i]; c.prev.ValueOmitted {
+			c.prev, err = m.readStored(c.key)
+		}
+	}
 	if err != nil || fits {
 		return nil, err
 	}

@@ -95,7 +95,8 @@ type expiry struct {
 func (e *expiry) add(attached walk) error {
 	from := len(e.keys)
 	err := attached(func(it *keyspace.Item) bool {
-		e.keys, e.bytes = append(e.keys, *it), e.bytes+kv.Size(it)
+		e.keys = append(e.keys, *it)
+		e.bytes += storedSize(it)
 		return e.bytes < expireBytesMax
 	})
 	if e.bytes >= expireBytesMax {

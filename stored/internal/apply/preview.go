@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // previewAttachedMax limits the leases for which a Preview remembers who attaches keys.
@@ -29,7 +30,7 @@ const previewAttachedMax = 1 << 16
 // A Preview changes nothing and takes no lock of the Machine, so it can run during a long command. It reads only the
 // state as of its view, because the Machine may already have applied entries that follow a previewed command.
 type Preview struct {
-	rows  engine.Reader
+	rows  *rowstore.Store
 	from  *mvcc.View
 	rules *auth.State
 
@@ -49,7 +50,7 @@ type Preview struct {
 }
 
 // NewPreview returns a Preview of the entries after a view. The rules and the open sessions must be those of that view.
-func NewPreview(rows engine.Reader, from *mvcc.View, rules *auth.State, open []outcome.Effect) *Preview {
+func NewPreview(rows *rowstore.Store, from *mvcc.View, rules *auth.State, open []outcome.Effect) *Preview {
 	v := &Preview{
 		rows: rows, from: from, rules: rules,
 		sessions: newSessions(), gateways: make(map[string][]int64), attachedBy: make(map[int64]auth.Caller),

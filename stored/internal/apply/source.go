@@ -19,19 +19,18 @@ const learnedBytesMax = 4 << 20
 
 // Get implements kv.Source.
 func (p present) Get(key []byte) (keyspace.Item, error) {
-	it, stored, err := p.m.get(key)
-	if w := &p.m.write; stored && it.Exists() && w.learnedBytes < learnedBytesMax {
-		w.learned = append(w.learned, it)
-		w.learnedBytes += keyspace.Cost(len(it.Key), len(it.Value))
+	it, err := metadata{p}.Get(key)
+	if it.ValueOmitted {
+		return p.m.readStored(key)
 	}
 	return it, err
 }
 
-// get returns the current version of a key, and whether the keyspace lacks the key.
+// get returns the current version of a key, and whether the keyspace lacks the key. Its value may be omitted.
 func (m *Machine) get(key []byte) (it keyspace.Item, stored bool, err error) {
 	it, _, known := m.state.Keyspace.Get(key)
 	switch {
-	case !known || it.ValueOmitted:
+	case !known:
 		it, err = m.readStored(key)
 	case !it.Exists():
 		it = keyspace.Item{}
@@ -66,11 +65,12 @@ type metadata struct{ present }
 
 // Get implements kv.Source.
 func (p metadata) Get(key []byte) (keyspace.Item, error) {
-	it, _, known := p.m.state.Keyspace.Get(key)
-	if !known {
-		return p.present.Get(key)
+	it, stored, err := p.m.get(key)
+	if w := &p.m.write; stored && it.Exists() && w.learnedBytes < learnedBytesMax {
+		w.learned = append(w.learned, it)
+		w.learnedBytes += keyspace.Cost(len(it.Key), len(it.Value))
 	}
-	return it, nil
+	return it, err
 }
 
 // Ascend implements kv.Source.

@@ -3,9 +3,9 @@ package apply
 import (
 	"bytes"
 	"cmp"
-	"slices"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -20,7 +20,7 @@ const stepBytes = 64 << 10
 // sweep is a delete whose keys do not fit in memory. The commit reads and deletes them one at a time. A sweep has
 // at least one key.
 type sweep struct {
-	walk walk // its items may lack their values; nil after the commit
+	walk walk // nil after the commit
 	// span hides the keys from later operations of a transaction. The sweep of a lease has none.
 	span kv.Span
 
@@ -65,12 +65,7 @@ func (m *Machine) commitSweeps(changes []change) error {
 func (m *Machine) sweepRows(index int, d *xxhash.Digest) error {
 	w := &m.write
 	s := w.changes[index].sweep
-	var zeros []byte
 	err := s.walk(func(it *keyspace.Item) bool {
-		if it.ValueOmitted { // a sweep has no events, so only the length of the value counts
-			zeros = slices.Grow(zeros, int(it.OmittedBytes))
-			it.Value = zeros[:it.OmittedBytes]
-		}
 		c := deletion(it, m.meta.Revision)
 		last, changed := w.find(it.Key)
 		if changed {
@@ -80,8 +75,8 @@ func (m *Machine) sweepRows(index int, d *xxhash.Digest) error {
 			m.toRow(&c, d)
 		}
 		s.keys++
-		s.bytes += len(it.Key) + len(it.Value)
-		s.fieldBytes += kv.FieldSize(it)
+		s.bytes += len(it.Key) + len(it.Value) + int(it.OmittedBytes)
+		s.fieldBytes += 1 + protowire.SizeBytes(storedSize(it))
 		if m.failed == nil {
 			m.failed = m.state.Rows.Spill()
 		}

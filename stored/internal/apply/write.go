@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
@@ -66,8 +67,16 @@ func (c *change) puts() bool { return c.item.Exists() && c.replacedBy == 0 }
 // follow gives a change the previous version of the change that it replaces.
 func (c *change) follow(replaced *change) { c.prev, c.prevBytes = replaced.prev, replaced.prevBytes }
 
+// storedSize returns the encoded size of an item with its value, also if that is omitted.
+func storedSize(it *keyspace.Item) int {
+	if it.ValueOmitted {
+		return kv.Size(it) + 1 + protowire.SizeBytes(int(it.OmittedBytes))
+	}
+	return kv.Size(it)
+}
+
 // heldBytes is the memory that the change of an existing key takes until its event is published.
-func heldBytes(prev *keyspace.Item) int { return 2*kv.Size(prev) + changeOverheadBytes }
+func heldBytes(prev *keyspace.Item) int { return 2*storedSize(prev) + changeOverheadBytes }
 
 // room returns the memory that is left for further changes of the command. It is negative beyond the limit.
 func (m *Machine) room() int { return m.heldMax - m.effects.Bytes - m.write.bytes }
@@ -141,7 +150,7 @@ func (w *write) delete(prev *keyspace.Item, revision int64) {
 }
 
 func deletion(prev *keyspace.Item, revision int64) change {
-	return change{key: prev.Key, prev: *prev, encoded: kv.EncodeDelete(prev.Key, revision), prevBytes: kv.Size(prev)}
+	return change{key: prev.Key, prev: *prev, encoded: kv.EncodeDelete(prev.Key, revision), prevBytes: storedSize(prev)}
 }
 
 // commit makes the gathered changes a revision. Apply returns a failure.

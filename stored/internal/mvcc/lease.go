@@ -6,6 +6,7 @@ import (
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
+	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 // StoredLease returns a lease's record as it is stored at a stamp.
@@ -29,10 +30,16 @@ func decodeLease(id uint64, value []byte) (row.Lease, error) {
 	return l, nil
 }
 
-// StoredAttached calls each with the keys that are stored at a stamp as attached to the
-// lease of an id and a record, in order, until it returns false.
-func StoredAttached(e engine.Reader, id int64, l row.Lease, at engine.Stamp, each func(key []byte) bool) error {
-	return StoredAttachments(e, id, l, at, func(key []byte, counts bool) bool { return !counts || each(key) })
+// StoredAttached calls each with the keys that are attached to a lease at a stamp, in order, until each returns false.
+// It reads only the index, unless a key is long.
+func StoredAttached(rows *rowstore.Store, id int64, l row.Lease, at engine.Stamp, each func(key []byte) bool) error {
+	it := rows.Existing(engine.IterOptions{Lower: row.AttachmentKey(id, nil), Upper: row.AttachmentEnd(id), At: at, KeysOnly: true})
+	defer it.Close()
+	for more := true; more && it.Next(); {
+		r := it.Row()
+		more = !l.Owns(uint64(r.Stamp)) || each(r.Key[9:])
+	}
+	return it.Err()
 }
 
 // StoredAttachments is StoredAttached with all that it walks over: keys that were detached, too,

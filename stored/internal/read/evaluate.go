@@ -123,6 +123,7 @@ func (s *Server) answerRead(r *storepb.ReadRequest, b *budget, result *storepb.R
 	return err
 }
 
+// evaluateRange evaluates a range, or returns errLarge as soon as the range is likely to need a scan.
 func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.RangeRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
@@ -131,7 +132,13 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 	if b.inline && len(req.RangeEnd) > 0 {
 		return errNotInline
 	}
+	if !b.inline && s.omittedBytes(&req) > b.bytes {
+		return errLarge
+	}
 	answer, revision, err := s.ranged(&req, b)
+	if errors.Is(err, mvcc.ErrLongWalk) && kv.InKeyOrder(&req) && !req.CountOnly && req.Limit == 0 {
+		return errLarge // thousands of keys rarely fit, so a second attempt would be in vain
+	}
 	if err != nil {
 		return err
 	}
@@ -145,6 +152,15 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 		s.metrics.Ranges.Inc() // a large range is counted by its scan
 	}
 	return nil
+}
+
+// omittedBytes returns the length of the value that a get of a current key would read from a file, or else 0.
+func (s *Server) omittedBytes(req *etcdserverpb.RangeRequest) int {
+	if len(req.RangeEnd) > 0 || req.Revision > 0 || req.KeysOnly || req.CountOnly {
+		return 0
+	}
+	it, _, _ := s.state.Keyspace.Get(req.Key)
+	return int(it.OmittedBytes)
 }
 
 // ranged evaluates a range. It also returns the revision for the response's header.

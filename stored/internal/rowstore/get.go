@@ -102,7 +102,7 @@ func (s *Store) lookUp(v *view, key []byte, hash uint64) (lookupResult, error) {
 	return lookupResult{}, errNotNewest // another reader has evicted the table
 }
 
-// readVersion copies the value at an address to buf if it is a version of key at or below a stamp.
+// readVersion returns the value at an address if it is a version of key at or below a stamp. It may use the memory of buf.
 func (s *Store) readVersion(buf []byte, seq uint64, key []byte, at engine.Stamp) ([]byte, engine.Stamp, error) {
 	r := s.takeReader()
 	defer s.returnReader(r)
@@ -113,6 +113,9 @@ func (s *Store) readVersion(buf []byte, seq uint64, key []byte, at engine.Stamp)
 	}
 	if err != nil {
 		return nil, 0, s.Report(err)
+	}
+	if len(record.Value) > pooledBytesMax { // returnReader drops such a reader, so the value needs no copy
+		return record.Value, engine.Stamp(record.Stamp), nil
 	}
 	return append(buf[:0], record.Value...), engine.Stamp(record.Stamp), nil
 }
