@@ -13,8 +13,8 @@
 // # States
 //
 //  1. Warming up (fill.go). The cache starts empty and is loaded in key order in the background, while
-//     writes continue. Ranges below the cursor are already known. Fill refuses a read that is older than a
-//     forgotten delete. Counts are known immediately if an earlier process saved its Blocks.
+//     writes continue. Ranges below the cursor are already known. Deleted keys are remembered until the
+//     warm-up reads a later revision. Counts are known immediately if an earlier process saved its Blocks.
 //  2. Complete. Every key, range and count is known.
 //  3. Partial. When the budget is exhausted, the ordered index is dropped. Single keys stay
 //     cached while there is room, and keys that the source does not have yet always stay. A sparse index

@@ -1,5 +1,7 @@
 package keyspace
 
+import "slices"
+
 // Fill takes the next keys after Cursor that existed at a revision, ascending
 // and none left out. To all of them later changes were or will be applied; what
 // was written meanwhile stays. The keyspace keeps the values' slices. False: too
@@ -15,6 +17,7 @@ func (k *Keyspace) Fill(items []Item, at int64) bool {
 	return true
 }
 
+// fill adds or counts some items under one lock. It frees the entries of the keys that were deleted before their read.
 func (k *Keyspace) fill(items []Item, at int64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -28,6 +31,10 @@ func (k *Keyspace) fill(items []Item, at int64) bool {
 	}
 	if at < s.began {
 		return false
+	}
+	if at > s.began {
+		s.began = at
+		s.stale = slices.DeleteFunc(s.stale, s.bury)
 	}
 	for i := range items {
 		if s.items.find(text(items[i].Key)) == nil {
@@ -75,6 +82,10 @@ func (k *Keyspace) Filled(at int64) bool {
 		return false
 	}
 	s.filled, s.saved = true, nil
+	for _, key := range s.stale {
+		s.bury(key)
+	}
+	s.stale = nil
 	return true
 }
 
@@ -100,7 +111,7 @@ func (s *state) giveUp(block int) {
 	for e := range s.order.ascend("", bound{}, true) {
 		s.evictable.Push(e.id)
 	}
-	s.order = nil
+	s.order, s.stale = nil, nil
 }
 
 // Crowded receives when Overfull or Renew has work.

@@ -106,6 +106,7 @@ type state struct {
 	filled bool
 	began  int64    // the lowest revision that Fill accepts
 	cursor string   // all keys below were filled
+	stale  []string // keys whose deletes are forgotten, but later than began
 
 	// evictable are the entries of a partial keyspace, longest there first.
 	evictable fifo.Queue[id]
@@ -330,7 +331,7 @@ func (k *Keyspace) evictSome(committed int64) (more bool) {
 // source has.
 func (s *state) spend(c *Config) {
 	budget := s.budget
-	for s.bytes > budget && !s.partial() && s.recent.ring.Len() > 0 && s.recent.ring.At(0).revision <= s.committed {
+	for s.bytes > budget && !s.partial() && s.recent.ring.Len() > 0 && s.recent.ring.At(0).revision <= min(s.committed, s.buriable()) {
 		s.forget(s.recent.pop())
 	}
 	if s.bytes <= budget {

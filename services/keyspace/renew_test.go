@@ -69,16 +69,31 @@ func TestOrderReturnsWhenTheKeysFitAgain(t *testing.T) {
 }
 
 func TestShortLivedKeysDoNotDropTheOrder(t *testing.T) {
-	for _, filled := range []bool{true, false} {
+	k := borrowing()
+	putBatch(k, "a", 500)
+	for i := range 100 {
+		putBatch(k, fmt.Sprint("job", i), 50).delete(k)
+		if k.Partial() {
+			t.Fatalf("round %d has dropped the order", i)
+		}
+		maintain(k)
+	}
+}
+
+func TestShortLivedKeysDoNotDisturbAWarmUp(t *testing.T) {
+	for _, recentMax := range []int{1, RecentMaxDefault} {
 		k := borrowing()
-		putBatch(k, "a", 500)
-		k.mu.filled = filled
-		for i := range 100 {
+		k.config.RecentMax = recentMax
+		k.Reset()
+		k.Begin().Commit(1)
+		for i, it := range putBatch(New(Config{}), "a", 500) {
+			at := k.Revision()
 			putBatch(k, fmt.Sprint("job", i), 50).delete(k)
-			if k.Partial() {
-				t.Fatalf("filled = %t: round %d has dropped the order", filled, i)
-			}
 			maintain(k)
+			accepted := k.Fill([]Item{it}, at)
+			if !accepted || k.Partial() {
+				t.Fatalf("RecentMax %d, read %d: accepted = %t and Partial = %t", recentMax, i, accepted, k.Partial())
+			}
 		}
 	}
 }
@@ -98,6 +113,7 @@ func TestWarmUpDoesNotReviveAForgottenKey(t *testing.T) {
 
 func TestKeyDeletedTwiceInOneRevisionIsForgottenOnce(t *testing.T) {
 	k := New(Config{RecentMax: 3})
+	k.Filled(0)
 	key := putBatch(k, "a", 1)[0].Key
 	w := k.Begin()
 	w.Delete(key, 2)

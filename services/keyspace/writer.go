@@ -1,6 +1,11 @@
 package keyspace
 
-import "github.com/quartet-kv/quartet/services/clock"
+import (
+	"math"
+	"strings"
+
+	"github.com/quartet-kv/quartet/services/clock"
+)
 
 // Writer is one command being applied. Get one from Begin.
 type Writer struct{ k *Keyspace }
@@ -93,25 +98,44 @@ func (s *state) remember(changed *entry, delta int, revision int64) {
 	s.recent.push(changed, delta, revision)
 }
 
-// forget handles a change that has left the recent ones. While the keyspace has its order, forget removes the entry of a
+// forget handles a change that has left the recent ones. A keyspace with an order no longer needs the entry of a
 // key that this change has deleted.
 func (s *state) forget(old existence) {
 	s.forgotten = max(s.forgotten, old.revision)
-	changed := s.items.at(old.entry)
-	defer s.items.release(changed)
-	if s.partial() || old.delta > 0 || changed.exists() || changed.mod != old.revision {
+	e := s.items.at(old.entry)
+	defer s.items.release(e)
+	if s.partial() || old.delta > 0 || e.exists() || e.mod != old.revision {
 		return
 	}
-	key := s.items.key(changed)
-	if s.items.find(key) != changed {
-		return // the revision has deleted the key twice
+	key := s.items.key(e)
+	done := s.bury(key)
+	if !done {
+		s.stale = append(s.stale, strings.Clone(key))
 	}
-	if !s.counted(key) {
-		s.began = s.forgotten // an earlier read of the source would bring the key back
+}
+
+// bury removes the entry of a deleted key, unless the delete is still a recent change. It returns false if the
+// warm-up needs the entry.
+func (s *state) bury(key string) (done bool) {
+	e := s.items.find(key)
+	if e == nil || e.exists() || e.mod > s.forgotten {
+		return true
 	}
-	s.order.remove(changed)
-	s.bytes -= s.cost(changed)
-	s.items.remove(changed)
+	if e.mod > s.buriable() {
+		return false
+	}
+	s.order.remove(e)
+	s.bytes -= s.cost(e)
+	s.items.remove(e)
+	return true
+}
+
+// buriable returns the last revision whose deleted keys no Fill can bring back.
+func (s *state) buriable() int64 {
+	if s.filled {
+		return math.MaxInt64
+	}
+	return s.began
 }
 
 // Learn adds an item that the source has returned since the last Committed, for a key that Get did not know. It ignores
