@@ -12,15 +12,13 @@ type burst struct {
 	turn     bool // the reader of this tick has not started yet
 	// waiting is the number of unsynced watchers that are fresh.
 	waiting int
+	ticks   uint64
 }
 
 func (b *burst) active() bool { return b.previous || b.arrivals >= burstWatchersMin }
 
-// defers reports whether new watchers must wait, given the number of running readers. Outside a burst they wait for these
-// readers, at most until the next tick. More readers would slow the client's requests, and so hide a burst.
-func (b *burst) defers(readers int) bool {
-	return !b.turn && (b.active() || (b.arrivals > 0 && readers > 0))
-}
+// defers reports whether new watchers must wait for the next tick.
+func (b *burst) defers() bool { return b.active() && !b.turn }
 
 // needsTicks reports whether a tick would change the state.
 func (b *burst) needsTicks() bool { return b.previous || b.arrivals > 0 }
@@ -28,12 +26,14 @@ func (b *burst) needsTicks() bool { return b.previous || b.arrivals > 0 }
 func (b *burst) tick() {
 	b.previous = b.arrivals >= burstWatchersMin
 	b.arrivals = 0
+	b.ticks++
 	b.turn = b.previous
 }
 
 // countArrival counts a new watcher that needs a reader, unless it has the readers to itself.
-func (h *Hub) countArrival() {
+func (h *Hub) countArrival(w *watcher) {
 	if len(h.cohorts) > 0 || h.burst.active() {
 		h.burst.arrivals++
+		w.heldUntil = h.burst.ticks + 1
 	}
 }

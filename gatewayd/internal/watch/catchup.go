@@ -54,7 +54,7 @@ func (h *Hub) maybeRead() {
 		return
 	}
 	for len(h.cohorts) < h.cfg.HistoryReadersMax {
-		if h.burst.defers(len(h.cohorts)) && h.burst.waiting == len(h.unsynced) {
+		if h.burst.defers() && h.burst.waiting == len(h.unsynced) {
 			return
 		}
 		c := h.chooseCohort()
@@ -83,15 +83,17 @@ func (h *Hub) chooseCohort() *cohort {
 			h.cancelCompacted(w)
 		case w.next < first && w.stride > 0 && w.stream.out.refuseIfHalfFull():
 			h.becomeVictim(w, w.next)
-		case w.fresh && h.burst.defers(len(h.cohorts)):
+		case w.fresh && h.burst.defers():
+		case w.next < first && len(h.cohorts) > 0 && h.burst.ticks < w.heldUntil:
 		case pivot == nil || (h.lowest && w.next < pivot.next):
 			pivot = w
 		}
 	}
-	h.lowest = !h.lowest || len(h.unsynced) == 0 // the read for the lowest watcher serves the most
 	if pivot == nil {
+		h.lowest = h.lowest || len(h.unsynced) == 0 // the read for the lowest watcher serves the most
 		return nil
 	}
+	h.lowest = !h.lowest
 	low, to := pivot.next, h.current
 	last := to
 	if low < first {

@@ -58,6 +58,9 @@ type watcher struct {
 
 	// fresh is true until the watcher is synced or a victim for the first time. A watcher that was handed over is not fresh.
 	fresh bool
+	// heldUntil is the tick before which a new watcher starts no read of the history beside a running reader. More readers
+	// would slow the client's further requests, and so hide a burst.
+	heldUntil uint64
 
 	notify bool // wants periodic progress
 	quiet  bool // had no event since the last tick of progress
@@ -152,7 +155,7 @@ func (h *Hub) catchUp(w *watcher) {
 	h.enter(w, unsynced)
 	h.maybeCatchUpInline(w)
 	if w.state == unsynced && w.fresh {
-		h.countArrival()
+		h.countArrival(w)
 	}
 }
 
