@@ -121,7 +121,8 @@ func TestKeyDeletedTwiceInOneRevisionIsForgottenOnce(t *testing.T) {
 	w.Delete(key, 2)
 	w.Commit(2)
 	putBatch(k, "b", 3)
-	if want := 3 * Cost(6, 256); k.Bytes() != want {
+	want := 3 * Cost(6, 256)
+	if k.Bytes() != want {
 		t.Errorf("Bytes = %d, want %d", k.Bytes(), want)
 	}
 }

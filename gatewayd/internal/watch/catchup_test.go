@@ -45,13 +45,18 @@ func TestNewWatchersWaitOneTickForASlowReader(t *testing.T) {
 	}
 	w.store.set(func(s *memoryStore) { s.applied = 0 })
 	c.events(4)
-	if got := w.count(reads); got != 2 {
+	got := w.count(reads)
+	if got != 2 {
 		t.Errorf("%.0f reads, want one for the first watcher and one for the others", got)
 	}
 }
 
 func TestABurstOfOldWatchersSharesOneRead(t *testing.T) {
-	const watchers, revisions, readers = 30, 3000, 1
+	const (
+		watchers  = 30
+		revisions = 3000
+		readers   = 1
+	)
 	w := newWorld(t, ringBytes(0))
 	for range revisions {
 		w.store.write(put("other", "v"))
