@@ -68,15 +68,21 @@ func TestOrderReturnsWhenTheKeysFitAgain(t *testing.T) {
 	}
 }
 
-func TestShortLivedKeysDoNotDropTheOrder(t *testing.T) {
-	k := borrowing()
-	putBatch(k, "a", 500)
-	for i := range 100 {
-		putBatch(k, fmt.Sprint("job", i), 50).delete(k)
-		if k.Partial() {
-			t.Fatalf("round %d has dropped the order", i)
+func TestShortLivedKeysCauseNoWarmUp(t *testing.T) {
+	for _, filled := range []bool{true, false} {
+		k := borrowing()
+		putBatch(k, "a", 500)
+		k.mu.filled = filled
+		for i := range 100 {
+			putBatch(k, fmt.Sprint("job", i), 50).delete(k)
+			if k.Partial() { // a warm-up needs the entries of the keys deleted since its last read
+				k.Filled(k.Revision())
+			}
+			maintain(k)
 		}
-		maintain(k)
+		if k.Complete() != filled || k.mu.began != 0 {
+			t.Errorf("filled = %t: Complete = %t, and a warm-up began at revision %d", filled, k.Complete(), k.mu.began)
+		}
 	}
 }
 

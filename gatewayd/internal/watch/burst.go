@@ -30,7 +30,7 @@ func (b *burst) tick() {
 	b.turn = b.previous
 }
 
-// countArrival counts a new watcher that needs a reader, unless it has the readers to itself.
+// countArrival counts a new watcher that needs a reader and sets its heldUntil, unless it has the readers to itself.
 func (h *Hub) countArrival(w *watcher) {
 	if len(h.cohorts) > 0 || h.burst.active() {
 		h.burst.arrivals++

@@ -80,7 +80,7 @@ func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse
 }
 
 // gatherWalk adds the delete of every key of a walk. If the keys do not fit in memory, it adds and returns a
-// sweep instead, and reads no values.
+// sweep instead, which reads no value of a key that the keyspace has.
 func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
 	w := &m.write
 	before, bytesBefore := len(w.changes), w.bytes
