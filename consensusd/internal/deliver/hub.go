@@ -118,7 +118,8 @@ type Hub struct {
 		// awaited is the index that stores must have before the log can go on; 0 when it
 		// does.
 		awaited uint64
-		own     *stream // the own store's, also while it is not attached yet
+		own     *stream       // the own store's, also while it is not attached yet
+		ownLeft chan struct{} // closed and replaced when own ends
 	}
 }
 
@@ -136,6 +137,7 @@ func NewHub(id membership.Identity, log Log, ready uint64, attached func(), logg
 	h.mu.state.Commit = ready
 	h.mu.streams = make(map[*stream]struct{})
 	h.mu.stores = make(map[string]*storeProgress)
+	h.mu.ownLeft = make(chan struct{})
 	return h
 }
 

@@ -30,6 +30,7 @@ type stream struct {
 }
 
 // Serve runs one Deliver call until the store leaves, the call's context ends or stop is closed.
+// The call of a local store also ends with the latest such call.
 func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{}) (err error) {
 	first, err := g.Recv()
 	if err != nil {
@@ -39,27 +40,29 @@ func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{})
 	if start == nil || start.Store == "" {
 		return status.Error(codes.InvalidArgument, "the first message of Deliver must name the store and its position")
 	}
-	ctx, cancel := context.WithCancel(g.Context())
-	defer cancel()
-	go func() {
-		select {
-		case <-stop:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
 	after := logid.FromProto(start.After)
 	s := &stream{hub: h, name: start.Store, own: start.Own, grpc: g, wake: make(chan struct{}, 1)}
+	var ownLeft <-chan struct{}
 	if start.Own {
 		if h.Meet != nil {
 			if err := h.Meet(start); err != nil {
 				return err
 			}
 		}
-		h.enter(s, uint64(after.Index))
+		ownLeft = h.enter(s, uint64(after.Index))
 		defer func() { h.leave(s, err) }()
 	}
-	// Where the store is may be what its position waits for.
+	ctx, cancel := context.WithCancel(g.Context())
+	defer cancel()
+	go func() {
+		select {
+		case <-stop:
+		case <-ownLeft:
+		case <-ctx.Done():
+		}
+		cancel()
+	}()
+	// Progress is received from now on, because locate may wait for a snapshot that needs it.
 	gone := make(chan error, 1)
 	go func() { gone <- s.receive() }()
 	if h.id.Rejects(start) || h.diverged(start) {
@@ -190,40 +193,29 @@ func (h *Hub) progress(from *stream, applied, synced logid.ID) {
 }
 
 // enter records the stream of the local store. Progress that the store has reported before and lost no longer counts.
-func (h *Hub) enter(s *stream, applied uint64) {
-	h.storeFits.Store(true)
+// The stream must end when the returned channel is closed.
+func (h *Hub) enter(s *stream, applied uint64) <-chan struct{} {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.storeFits.Store(true)
 	h.mu.own = s
 	if p := h.mu.stores[s.name]; p != nil {
 		p.applied, p.synced = min(p.applied, applied), min(p.synced, applied)
 	}
+	return h.mu.ownLeft
 }
 
-// leave records that the stream of the local store has ended with err. A second store that has named this member
-// takes its place, unless the log has refused s: the other stream may then be a stale one of the same store.
+// leave records that a stream of a local store has ended with err. If s was the latest one, all earlier ones end too.
+// An earlier stream may be stale, or may belong to the real store beside a miswired one. Only a live store reconnects.
 func (h *Hub) leave(s *stream, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.mu.own == s {
 		h.mu.own = nil
 		h.storeFits.Store(errors.Is(err, errs.ErrNotReady)) // the store retries until its position is committed here
-		other := h.attachedLocalLocked()
-		if other != nil && s.served {
-			h.mu.own = other
-			h.storeFits.Store(true)
-		}
+		close(h.mu.ownLeft)
+		h.mu.ownLeft = make(chan struct{})
 	}
-}
-
-// attachedLocalLocked returns an attached stream whose store takes this member for its local one, or nil.
-func (h *Hub) attachedLocalLocked() *stream {
-	for s := range h.mu.streams {
-		if s.own && s.served {
-			return s
-		}
-	}
-	return nil
 }
 
 func (h *Hub) attach(s *stream, applied uint64) error {
