@@ -28,14 +28,14 @@ import (
 // probeMax bounds the look at an address.
 const probeMax = 2 * time.Second
 
-// memberTools are the commands below `quartet member` that change a cluster.
+// memberTools returns the subcommands of "quartet member", which list or change the membership.
 func memberTools() []*cobra.Command {
 	t := &memberTool{}
 	var learner bool
 	promote := true
 	var urls []string
 	add := t.command("add NAME", "Add a member to the cluster and print the flags to start it with", 1, func(cmd *cobra.Command, args []string) error {
-		return t.add(cmd.Context(), cmd.OutOrStdout(), args[0], urls, learner, promote)
+		return t.add(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr(), args[0], urls, learner, promote)
 	})
 	add.Flags().StringSliceVar(&urls, "peer-urls", nil, "comma-separated peer URLs of the new member (required)")
 	_ = add.MarkFlagRequired("peer-urls") // it was just added
@@ -128,7 +128,8 @@ func (t *memberTool) list(cmd *cobra.Command) error {
 	return w.Flush()
 }
 
-func (t *memberTool) add(ctx context.Context, out io.Writer, name string, urls []string, learner, promote bool) error {
+// add adds a member, probes its peer URLs, and prints the flags to start it with.
+func (t *memberTool) add(ctx context.Context, out, hints io.Writer, name string, urls []string, learner, promote bool) error {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
 	add := t.client.MemberAdd
@@ -146,7 +147,7 @@ func (t *memberTool) add(ctx context.Context, out io.Writer, name string, urls [
 	for _, u := range urls {
 		fmt.Fprintf(out, "  %s: %s\n", u, probe(ctx, u))
 	}
-	fmt.Fprintf(out, "start it with an empty data directory and these flags:\n  %s\n", startFlags(name, resp.Member, resp.Members))
+	printStartFlags(out, hints, "", name, resp.Member, resp.Members)
 	return nil
 }
 
@@ -167,19 +168,27 @@ func probe(ctx context.Context, peerURL string) string {
 	return "a process already listens at this address; check that it is the new member"
 }
 
-func startFlags(name string, self *pb.Member, members []*pb.Member) string {
-	var initial []string
+// printStartFlags prints how to start the added member self. The member list does not show the deployment mode, so it prints
+// the flags for both. Scripts read those of "quartet member" from the end of out, so consensusd's go to hints, and come first.
+func printStartFlags(out, hints io.Writer, prefix, name string, self *pb.Member, members []*pb.Member) {
+	var initial, separate []string
 	for _, m := range members {
+		peers := strings.Join(m.PeerURLs, ",peer=")
 		if m.ID == self.ID {
 			m.Name = name
+			peers += ",store=$STORE,lease=$LEASE" // consensusd refuses the empty value of an unset variable
+		} else if m.Name == "" || m.Name == name || strings.Contains(peers, asideDomain) {
+			continue // it has not started, or is being replaced
 		}
+		separate = append(separate, "--member name="+m.Name+",peer="+peers)
 		for _, u := range m.PeerURLs {
-			if m.Name != "" && !strings.Contains(u, asideDomain) {
-				initial = append(initial, m.Name+"="+u)
-			}
+			initial = append(initial, m.Name+"="+u)
 		}
 	}
-	return fmt.Sprintf("--name %s --initial-advertise-peer-urls %s --initial-cluster-state existing --initial-cluster %s",
+	fmt.Fprintf(hints, "with separate daemons, set STORE and LEASE to the host:port of its stored and leased, and give its consensusd:\n"+
+		"  --join --name=%s %s\nwith \"quartet member\":\n", name, strings.Join(separate, " "))
+	fmt.Fprintf(out, "%sstart it with an empty data directory and these flags:\n", prefix)
+	fmt.Fprintf(out, "  --name %s --initial-advertise-peer-urls %s --initial-cluster-state existing --initial-cluster %s\n",
 		name, strings.Join(self.PeerURLs, ","), strings.Join(initial, ","))
 }
 

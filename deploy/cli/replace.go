@@ -33,7 +33,10 @@ const (
 func (t *memberTool) replaceCommand() *cobra.Command {
 	r := &replacement{tool: t, wait: 30 * time.Minute}
 	cmd := t.command("replace NAME|ID", "Replace a member, for example after its disk has failed", 1, func(cmd *cobra.Command, args []string) error {
-		r.old, r.out, r.bar = args[0], cmd.OutOrStdout(), bar.New(cmd.ErrOrStderr())
+		r.old = args[0]
+		r.out = cmd.OutOrStdout()
+		r.hints = cmd.ErrOrStderr()
+		r.bar = bar.New(r.hints)
 		return r.run(cmd.Context())
 	})
 	cmd.Long = `Adds a new member, prints the flags to start it with, waits until it has caught up and is a voter,
@@ -50,16 +53,16 @@ If the command is interrupted, run it again. It resumes, or reports that the rep
 	return cmd
 }
 
-// replacement of one member by another. What was done before is found in the list of
-// members, and nowhere else.
+// replacement replaces one member with another. It derives its progress from the member list, so it can resume.
 type replacement struct {
-	tool *memberTool
-	out  io.Writer
-	bar  *bar.Bar
-	old  string // name, or ID in hex, of the one that leaves
-	name string // of the one that comes
-	urls []string
-	wait time.Duration
+	tool  *memberTool
+	out   io.Writer
+	hints io.Writer
+	bar   *bar.Bar
+	old   string // name, or ID in hex, of the old member
+	name  string // of the new member
+	urls  []string
+	wait  time.Duration
 }
 
 func (r *replacement) run(ctx context.Context) error {
@@ -91,9 +94,9 @@ func (r *replacement) run(ctx context.Context) error {
 		return fmt.Errorf("--peer-urls=%s: member %s already uses this address; specify the peer URLs of %s", strings.Join(r.urls, ","), comes.Name, r.name)
 	}
 	if comes == nil {
-		err = r.tool.add(ctx, r.out, r.name, r.urls, false, false)
+		err = r.tool.add(ctx, r.out, r.hints, r.name, r.urls, false, false)
 	} else if comes.Name == "" {
-		fmt.Fprintf(r.out, "member %x has already been added; start it with an empty data directory and these flags:\n  %s\n", comes.ID, startFlags(r.name, comes, members))
+		printStartFlags(r.out, r.hints, fmt.Sprintf("member %x has already been added; ", comes.ID), r.name, comes, members)
 	}
 	if err != nil {
 		return err
