@@ -137,7 +137,7 @@ type Decision struct {
 func Decide(e *Evidence) Decision {
 	if e.Fault == SecondCluster {
 		return wait("the first cluster still has its data, and this member has kept its files. Stop this member, move its data directory away, " +
-			"and start it with a list of all members. To continue with the second cluster instead, stop the first one and use --force-new-cluster")
+			"and start it with a list of all members. To continue with the second cluster instead, stop the first one and use --force-new-cluster (consensusd: quartet member recover)")
 	}
 	var leader, newest, survivor, foreign Peer
 	for _, p := range e.Peers {
@@ -172,7 +172,7 @@ func Decide(e *Evidence) Decision {
 		return decideJoin(e, leader)
 	case survivor.Status != nil:
 		return wait("the peer %q has the cluster's data, but no leader responds. "+start+". If most members have lost their data, "+
-			"restart the member with the longest log (quartet log inspect) once with --force-new-cluster", survivor.Member.Name)
+			"restart the member with the longest log (quartet log inspect) once with --force-new-cluster (consensusd: quartet member recover)", survivor.Member.Name)
 	case newest.Status != nil:
 		return wait("no leader responds, and no peer that responds has a complete copy of the data. " + start)
 	case foreign.Status != nil:
