@@ -28,8 +28,8 @@ func natsCommand() *cobra.Command {
 		Use:   "nats",
 		Short: "Run a NATS server that carries the change feed to the gateways",
 		Long: `Runs an embedded NATS server, which carries the change feed from the stores to the gateways. It
-stores nothing on disk. "quartet up --split" starts this command. For a cluster that spans several
-machines, run a standard NATS server.`,
+stores nothing on disk. "quartet up --split" starts this command. Several of these servers do not form
+a NATS cluster, so give all stores and gateways the same one.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if done, err := source.Load(cmd.OutOrStdout(), tls.Validate, logs.Validate); done || err != nil {

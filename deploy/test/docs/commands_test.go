@@ -15,7 +15,10 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-const walkWithin = 3 * time.Minute
+const (
+	walkWithin = 3 * time.Minute
+	splitWalk  = "testdata/walks/split.sh"
+)
 
 var (
 	// quotation matches {{page: words}} in a walk.
@@ -63,7 +66,36 @@ func TestEveryBlockIsWalked(t *testing.T) {
 	}
 }
 
-// TestDocs runs the walks.
+// TestSplitWalkFollowsItsPage checks that the walk first types each block in the page's order, and unchanged.
+func TestSplitWalkFollowsItsPage(t *testing.T) {
+	blocks := readBlocks(t)
+	script := quote(t, readText(t, splitWalk), blocks)
+	previous := -1
+	for _, b := range blocks {
+		if b.page != "split" {
+			continue
+		}
+		at := strings.Index(script, b.text)
+		if at <= previous {
+			t.Errorf("the walk omits this block, changes it or types it too early:\n%s", b.text)
+		}
+		previous = at
+	}
+}
+
+// TestSplitOnSeveralHosts runs the walk of split.md, which takes about a minute.
+func TestSplitOnSeveralHosts(t *testing.T) {
+	tier.Docs.Require(t)
+	tier.Long.Require(t)
+	program, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Compact)
+	if err != nil {
+		t.Fatal(err)
+	}
+	walk := quote(t, readText(t, splitWalk), readBlocks(t))
+	runApart(t, program, readText(t, "testdata/prelude.sh")+walk)
+}
+
+// TestDocs runs all walks except splitWalk, in parallel.
 func TestDocs(t *testing.T) {
 	tier.Docs.Require(t)
 	const probe = "type etcd etcdctl ip curl script && unshare --map-root-user --net --pid --fork --mount-proc true"
@@ -76,6 +108,9 @@ func TestDocs(t *testing.T) {
 	}
 	blocks := readBlocks(t)
 	for _, path := range findFiles(t, "testdata/walks", ".sh") {
+		if path == splitWalk {
+			continue
+		}
 		script := readText(t, "testdata/prelude.sh") + quote(t, readText(t, path), blocks)
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			t.Parallel()
