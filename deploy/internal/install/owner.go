@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -100,17 +101,20 @@ func (c Config) isCopy() bool {
 	return c.checkLog() != nil
 }
 
-// checkOwner returns an error if a log belongs to another data directory.
+// checkOwner returns an error unless the data directory owns the log, or is a copy of the owner that may replace it.
 func (c Config) checkOwner(logDir string) error {
 	dir, local := c.Etcd.DataDir, c.path(LogDir)
 	want, owner := readOwner(logDir)
-	got, _ := readOwner(local)
+	got, recorded := readOwner(local)
 	now := placeOf(local, logDir)
+	// Each restore keeps the log that it has replaced. Release 0.5.0 wrote an ID only then, so an ID accounts for one such log.
+	replaced, _ := fs.Glob(os.DirFS(filepath.Dir(logDir)), restoreAside+"*") // the pattern is valid
+	predatesUpgrade := recorded == place{} && sameFile(owner.dataDir, dir) && (len(replaced) == 0 || len(replaced) == 1 && got != "")
 	named := sameFile(logDir, c.logTarget())
 	namesOther := c.logTarget() != "" && !named
 	const forCopy = "A copy of a data directory needs a copy of the log in its own --wal-dir."
 	switch {
-	case isLink(local) && want != "" && got != want:
+	case isLink(local) && want != "" && got != want && !predatesUpgrade:
 		return fmt.Errorf("the Raft log in %s belongs to another data directory than %s: check --data-dir, --wal-dir and the mounted disks. "+
 			"If a restore has replaced this directory's log, move that log back from %s. Once the log is the right one, remove %s",
 			logDir, dir, filepath.Join(filepath.Dir(logDir), restoreAside+"*"), ownerFile(logDir))

@@ -34,6 +34,10 @@ func TestOnlyTheOwnerOpensALog(t *testing.T) {
 
 		ofRelease050 = "rm data/consensus.owner wal/consensus.owner; "
 		copyBoth     = "cp -a data new; cp -a wal wal2; "
+
+		savedBy050    = "mv data hidden; cp -a hidden data; rm data/consensus.owner; "
+		restoredBy050 = savedBy050 + "printf id >data/consensus.owner; mkdir wal/restore.replaced-1; "
+		laterRestore  = "mkdir wal/restore.replaced-2"
 	)
 	for name, test := range map[string]struct {
 		script, dir string
@@ -57,6 +61,12 @@ func TestOnlyTheOwnerOpensALog(t *testing.T) {
 		"0.5.0":                     {ofRelease050, "data", opens, doubtful, opens},
 		"0.5.0, restored":           {"printf id | tee data/consensus.owner >wal/consensus.owner", "data", opens, doubtful, opens},
 		"0.5.0, copy of both":       {ofRelease050 + copyBoth, "new", opens, opens, opens},
+
+		"saved before the upgrade": {savedBy050, "data", opens, doubtful, doubtful},
+		"saved, at another path":   {savedBy050 + "mv data new", "new", foreign, foreign, foreign},
+		"saved before a restore":   {savedBy050 + laterRestore, "data", foreign, foreign, foreign},
+		"saved after a restore":    {restoredBy050, "data", opens, doubtful, doubtful},
+		"saved between restores":   {restoredBy050 + laterRestore, "data", foreign, foreign, foreign},
 	} {
 		for wal, want := range map[string]string{"wal": test.same, "wal2": test.other, "": test.none} {
 			root, c := startedMember(t, test.script)
