@@ -17,8 +17,9 @@ const (
 	// maintainInterval is how often the writer checks whether a base is due.
 	maintainInterval = 250 * time.Millisecond
 	authPollInterval = 10 * time.Second
-	// After a base, the writer takes no further base for basePauseFactor times as long as the snapshot took. This bounds
-	// the load on the source if users change constantly.
+	// These limits apply to the bases for changed users and roles; see authPause.
+	authPauseMin, authPauseMax, authPauseWindow = time.Minute, 4 * time.Hour, 24 * time.Hour
+	// To bound the load on the source, no base follows another for basePauseFactor times the duration of its snapshot.
 	basePauseFactor = 4
 	// snapshotTimeout bounds the download of a snapshot, and catchUpTimeout the wait for the changes up to its revision.
 	snapshotTimeout = time.Hour
@@ -150,7 +151,7 @@ func (w *Writer) uploadBase(ctx context.Context, s *snapshot) error {
 	return w.retryCostly(ctx, "uploading a base", func() error { return put(ctx, w.target, s.name(), f, s.size, baseCommitTimeout) })
 }
 
-// maintain takes the bases that are due until ctx ends.
+// maintain polls the users and roles, checks the newest base, and takes each base that is due, until ctx ends.
 func (c *chainWriter) maintain(ctx context.Context) {
 	var nextAuthPoll, nextCheck time.Time
 	var checkPauses backoff
@@ -159,8 +160,9 @@ func (c *chainWriter) maintain(ctx context.Context) {
 			nextAuthPoll = time.Now().Add(authPollInterval)
 			if auth, err := c.authHash(ctx); err != nil {
 				c.failed(ctx, "checking whether a base is due", err)
-			} else if auth != c.bases[len(c.bases)-1].auth {
-				c.baseNeeded = "users or roles changed"
+			} else if auth != c.bases[len(c.bases)-1].auth && c.authBaseDue.IsZero() {
+				c.authBaseDue = time.Now().Add(authPause(c.bases, time.Now()))
+				c.log.Info("users or roles changed; a restore lacks the change until the next base", "due", FormatTime(c.authBaseDue))
 			}
 		}
 		if time.Now().After(nextCheck) && !c.targetDown.Load() {
@@ -175,6 +177,18 @@ func (c *chainWriter) maintain(ctx context.Context) {
 			_ = c.retryCostly(ctx, "taking a base", func() error { return c.addBase(ctx, reason) }) // the loop checks ctx
 		}
 	}
+}
+
+// authPause returns how long a base for changed users must still wait. The pause after the newest base doubles with each
+// recent base that has other users than its predecessor. The bases' names hold these facts, so the pause outlasts a restart.
+func authPause(bases []baseFile, now time.Time) (pause time.Duration) {
+	for i, b := range bases[1:] {
+		if b.auth != bases[i].auth && now.Sub(b.time) < authPauseWindow {
+			pause = min(max(2*pause, authPauseMin), authPauseMax)
+		}
+	}
+	age := max(now.Sub(bases[len(bases)-1].time), 0) // the clock may have been set back
+	return max(pause-age, 0)
 }
 
 // checkNewestBase sets baseNeeded if the newest base is missing or corrupt. It reports whether it had to read the base.
@@ -195,7 +209,7 @@ func (c *chainWriter) checkNewestBase(ctx context.Context) (read bool, err error
 	return true, nil
 }
 
-// baseDue returns the reason for a new base, or "".
+// baseDue returns why the chain needs a base now, or "".
 func (c *chainWriter) baseDue() string {
 	newest := c.bases[len(c.bases)-1]
 	switch bad := c.pruner.badNewest.Load(); {
@@ -205,11 +219,13 @@ func (c *chainWriter) baseDue() string {
 		return "--base-interval has passed"
 	case c.config.BaseBytes > 0 && c.bytesSinceBase.Load() >= c.config.BaseBytes:
 		return "the changes exceed --base-bytes"
+	case !c.authBaseDue.IsZero() && !time.Now().Before(c.authBaseDue):
+		return "users or roles changed"
 	}
 	return c.baseNeeded
 }
 
-// addBase adds a base to the chain, and sets the earliest time of the next base.
+// addBase uploads a new base, which satisfies every pending reason for a base. It sets the earliest time of the next one.
 func (c *chainWriter) addBase(ctx context.Context, reason string) error {
 	defer os.RemoveAll(c.tempDir)
 	bytes := c.bytesSinceBase.Load()
@@ -232,6 +248,7 @@ func (c *chainWriter) addBase(ctx context.Context, reason string) error {
 		return err
 	}
 	c.bases, c.baseNeeded, c.baseUnchecked = append(c.bases, s.baseFile), "", false
+	c.authBaseDue = time.Time{}
 	c.bytesSinceBase.Add(-bytes)
 	c.log.Info("base added", "revision", s.revision, "bytes", s.size, "reason", reason)
 	c.nextBase = time.Now().Add(basePauseFactor * s.took)

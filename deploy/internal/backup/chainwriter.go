@@ -26,8 +26,9 @@ type chainWriter struct {
 	// These fields belong to the goroutine that takes bases.
 	bases         []baseFile
 	nextBase      time.Time
-	baseNeeded    string // the reason for a base that is due, or empty
-	baseUnchecked bool   // the newest base is from an earlier process and has not been read
+	authBaseDue   time.Time // when changed users and roles get their base; zero if they are unchanged
+	baseNeeded    string    // the reason for a base that is due, or empty
+	baseUnchecked bool      // the newest base is from an earlier process and has not been read
 }
 
 func newChainWriter(w *Writer, bases []baseFile, position follow.Position, h head) *chainWriter {

@@ -224,6 +224,7 @@ func TestBasesFollowAuthAndSize(t *testing.T) {
 			f.Fatalf("a base after the point was used: %v", got)
 		}
 		f.source.auth = "while stopped"
+		time.Sleep(authPauseMin)
 		f.record(4)
 		wantAuth("while stopped", 3)
 		f.config.BaseBytes = 1
