@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
+	"github.com/quartet-kv/quartet/deploy/internal/restore"
 )
 
 const backupURLForms = "a directory, or s3://BUCKET/PREFIX?endpoint=URL&region=REGION"
@@ -103,13 +104,14 @@ warns of missing files. It reads no base and no changes; "quartet backup verify"
 }
 
 func backupVerify() *cobra.Command {
-	var from, identityFile string
+	var from, identityFile, tempDir string
 	var ageMax time.Duration
 	cmd := &cobra.Command{
 		Use:   "verify",
 		Short: "Read a whole backup and name every corrupt or missing file",
 		Long: `Reads every file of a backup, and checks the checksums and that no revision is missing. The exit
-status is 1 if a file is corrupt or missing, or if the backup is older than --max-age. The backup
+status is 1 if a file is corrupt or missing, if the backup is older than --max-age, or if a restore
+would require --chain. With --temp-dir, the command also tries a restore of the newest revision. The backup
 process may continue to run. Without --identity-file, encrypted files are checked by their checksums.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -144,6 +146,14 @@ process may continue to run. Without --identity-file, encrypted files are checke
 			case v.Undecrypted:
 				fmt.Fprintln(cmd.OutOrStdout(), "encrypted files were checked by their checksums; --identity-file also decrypts them")
 			}
+			plan, err := backup.NewPlan(cmd.Context(), target, backup.Point{})
+			if err == nil {
+				plan.Identities = identities
+				err = restore.Backup{Options: restore.DefaultOptions()}.Check(cmd.Context(), plan, tempDir)
+			}
+			if err != nil {
+				return fmt.Errorf("the files are intact, but a restore of the newest revision would fail: %w", withBackupRemedy(err))
+			}
 			fmt.Fprintf(cmd.OutOrStdout(), "the backup is intact: chains %d, bases %d, change files %d, revisions %d, size %s\n",
 				v.Chains, v.Bases, v.Files, v.Revisions, humanize.IBytes(uint64(v.Bytes)))
 			return nil
@@ -151,6 +161,7 @@ process may continue to run. Without --identity-file, encrypted files are checke
 	}
 	addBackupFrom(cmd, &from)
 	cmd.Flags().StringVar(&identityFile, "identity-file", "", identityFileUsage)
+	cmd.Flags().StringVar(&tempDir, "temp-dir", "", "directory for a trial restore, with room for an unencrypted base and store; the default is no trial")
 	cmd.Flags().DurationVar(&ageMax, "max-age", 0, "fail if the newest restorable time is older than this; 0 disables the check")
 	return cmd
 }

@@ -44,8 +44,8 @@ Users and roles are those of the newest base at or before the point.
 Without --bump-revision, the command adds as many billions to the revision as are needed to exceed
 every chain, every earlier restore and the data of --replace. It records the result in the backup.
 
-All members of a cluster must be restored to the same revision, from the same base. The command prints
-both. An --initial-cluster of several members therefore requires --to-revision or --to-time.
+Give all members the same --bump-revision, and the same --to-revision or --to-time. They must print the
+same base. Without --bump-revision, the command refuses to repeat the restore of one of several members.
 
 With --output, the command writes a snapshot that Quartet and etcd can restore. The snapshot's
 revision is bumped only if --bump-revision is given.

@@ -54,8 +54,8 @@ func backupRun() *cobra.Command {
 command continues where it stopped. If the source has compacted the next revision, was restored, or
 is another cluster, the command logs an error and begins a new chain.
 
-A change of users or roles causes a new base, usually within 10 seconds. With auth enabled, the
-command needs the root role.
+A change of users or roles causes a new base, usually within 10 seconds. Further changes within a
+day wait for 1 minute, doubling up to 4 hours. With auth enabled, the command needs the root role.
 
 One process writes to a target, and a second process is refused. After a process was killed, the
 next process waits 10 seconds before it takes the target over.`,

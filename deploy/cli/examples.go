@@ -43,13 +43,13 @@ quartet doctor --data-dir /var/lib/quartet --endpoints db1:2379,db2:2379,db3:237
 quartet snapshot save backup.db --endpoints db1:2379,db2:2379
 quartet snapshot status backup.db -w table
 quartet snapshot inspect backup.db
-quartet snapshot restore backup.db --data-dir /var/lib/quartet
+quartet snapshot restore backup.db --data-dir /var/lib/quartet --bump-revision 1000000000
 quartet snapshot restore backup.db --members 3
 quartet backup run --endpoints db1:2379,db2:2379 --to /var/backups/quartet
 quartet backup run --to s3://backups/quartet --retention 72h --metrics-listen 127.0.0.1:2390
 quartet backup list --from /var/backups/quartet
 quartet backup verify --from s3://backups/quartet
-quartet backup restore --from /var/backups/quartet --data-dir /var/lib/quartet --to-time 2026-01-31T14:05:00Z
+quartet backup restore --from /var/backups/quartet --data-dir /var/lib/quartet --to-time 2026-01-31T14:05:00Z --bump-revision 1000000000
 quartet backup restore --from /var/backups/quartet --to-revision 41200 --output backup.db
 quartet backup restore --from /var/backups/quartet --to-revision 41200 --prefix /shop/ --into 127.0.0.1:2379 --dry-run
 quartet store verify --data-dir /var/lib/quartet/store

@@ -41,9 +41,9 @@ func snapshotRestore() *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Create the data directory of a new cluster from a snapshot",
 		Long: `Creates the data directory of a new cluster from a snapshot. It takes the flags of
-"etcdutl snapshot restore". For "quartet member", run it once for each member with the same file.
-For "quartet up", run it once with --members. For separate daemons, name their directories with
---store-dir and --consensus-dir, for all members or for one at a time. The FILE - is standard input.
+"etcdutl snapshot restore". For "quartet member", run it on each member with the same file and the same
+--bump-revision. For "quartet up", run it once with --members. For separate daemons, name the
+directories of one or all members with --store-dir and --consensus-dir. The FILE - is standard input.
 
 With --name or an --initial-* flag, the directory includes the membership, as with etcdutl.
 Without them, the member takes the membership from the flags of its first start.
@@ -113,6 +113,7 @@ func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, input io.Re
 	case revisions.Replaced == 0 && !o.BumpGiven:
 		fmt.Fprintf(progress, "warning: the previous data is not at hand. If this cluster was already restored after the snapshot was taken, "+
 			"watchers can miss changes; restore again with a --bump-revision that is %d higher for each such restore\n", backup.BumpStep)
+		fmt.Fprintf(progress, "warning: this restore used --bump-revision=%d; if you restore members separately, give all the highest bump\n", revisions.Bump)
 	}
 	return nil
 }

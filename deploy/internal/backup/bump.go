@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -22,6 +23,8 @@ type Bump struct {
 	Highest int64
 	// Shared is set if the last restore was of the same state for another member, and Amount is that restore's.
 	Shared bool
+	// Repeated is set if the last restore was of the same state, for this member and for others.
+	Repeated bool
 }
 
 // restoreID returns the parts of a record's name that identify the restored state and the member.
@@ -30,14 +33,15 @@ func restoreID(r Restored, member string) (stateID, memberID string) {
 	return fmt.Sprintf("%x", state[:8]), fmt.Sprintf("%x", name[:8])
 }
 
-// ChooseBump returns a bump that lifts r above all chains and earlier restores. The members of one cluster are restored
-// separately and need the same bump, so a restore shares the bump of the last one if that was of the same state, has
-// not covered this member, and has begun no chain. member is empty if one command restores the whole cluster.
+// ChooseBump returns a bump that lifts r above all chains and earlier restores. Members that are restored separately need
+// one bump. So if the last restore was of the same state and has begun no chain, a further member shares its bump, and
+// a member that it has covered is reported. member is empty if one command restores the whole cluster.
 //
 // After an error, the bump covers the chains and the restores that could be listed.
 func (p *Plan) ChooseBump(ctx context.Context, r Restored, member string) (b Bump, err error) {
 	stateID, memberID := restoreID(r, member)
 	b.Highest = p.highest
+	var members []string // of the last restore
 	for object, listErr := range p.target.List(ctx, restoresDir, "") {
 		if listErr != nil {
 			b.Shared, err = false, listErr
@@ -48,11 +52,16 @@ func (p *Plan) ChooseBump(ctx context.Context, r Restored, member string) (b Bum
 		if len(parts) != 3 || revision < b.Highest {
 			continue
 		}
-		b.Shared = (b.Shared || revision > b.Highest) && parts[1] == stateID && parts[2] != memberID
-		b.Highest = revision
+		if revision > b.Highest {
+			b.Highest, b.Shared, members = revision, true, nil
+		}
+		b.Shared = b.Shared && parts[1] == stateID
+		members = append(members, parts[2])
 	}
 	// A bump that a user gave may be too small.
 	b.Shared = b.Shared && b.Highest >= p.highest+unseenRevisionsMax
+	b.Repeated = b.Shared && slices.Contains(members, memberID) && len(members) > 1
+	b.Shared = b.Shared && !slices.Contains(members, memberID)
 	b.Amount = BumpAbove(r.Revision, b.Highest)
 	if b.Shared {
 		b.Amount = b.Highest - r.Revision

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 
@@ -25,7 +26,7 @@ type Backup struct {
 	advisedBump             int64 // for the restore of the snapshot
 }
 
-// ToDirs restores into each target. It stages them before it calls newPlan, whose requests can take long.
+// ToDirs stages the targets before the slow newPlan, fills them, and warns if other members may have another bump.
 func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error), targets []install.Target) (result backup.Restored, err error) {
 	replaced := o.replacedRevision(targets)
 	err = o.fill(ctx, targets, func(work []*install.Work) error {
@@ -36,6 +37,9 @@ func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error
 		}
 		return err
 	})
+	if o.Member != "" && !o.BumpGiven && replaced == 0 && (o.Replace || o.Store.Bump > backup.BumpStep) {
+		result.Warnings = append(result.Warnings, fmt.Errorf("this restore used --bump-revision=%d; if the members differ, restore all with the highest", o.Store.Bump))
+	}
 	return result, err
 }
 
@@ -88,7 +92,7 @@ func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*i
 	return first, context.Cause(ctx)
 }
 
-// writeStore carries out the plan in a new store in dir, unless the choice of its chain is doubtful.
+// writeStore makes a finished store in dir, or a temporary one if dir is "". It fails if the user has to choose the chain or the bump.
 func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string) (result backup.Restored, info stored.ImportInfo, err error) {
 	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
 	if err != nil {
@@ -99,12 +103,14 @@ func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir
 	if err != nil {
 		return result, info, err
 	}
-	store, result, err := o.Load(ctx, plan, dir, temp)
+	store, result, err := o.Load(ctx, plan, cmp.Or(dir, filepath.Join(temp, install.StoreDir)), temp)
 	if err != nil {
 		return result, info, err
 	}
-	result.Warnings = append(result.Warnings, o.settleBump(ctx, plan, result)...)
-	store.SetBump(o.Store.Bump)
-	info, err = store.Finish(stored.FinishOptions{})
+	err = o.settleBump(ctx, plan, &result)
+	if err == nil {
+		store.SetBump(o.Store.Bump)
+		info, err = store.Finish(stored.FinishOptions{})
+	}
 	return result, info, errors.Join(err, store.Close())
 }

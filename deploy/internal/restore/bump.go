@@ -23,33 +23,39 @@ func (o Options) MemberName(name, dir string) string {
 	return host + ":" + dir
 }
 
-// settleBump sets the bump for the restored state, or checks the bump that the user gave. It returns warnings.
-// Later calls do nothing, so all directories of one command get the same bump.
-func (o *Backup) settleBump(ctx context.Context, plan *backup.Plan, r backup.Restored) (warnings []error) {
+// settleBump chooses the bump once for all directories of a command, or warns if the user's bump is too small. It fails
+// if only the user can know whether the member is to join the last restored cluster or to replace it.
+func (o *Backup) settleBump(ctx context.Context, plan *backup.Plan, r *backup.Restored) error {
 	if o.bumpSettled || o.BumpGiven && o.Store.Bump == 0 {
 		return nil
 	}
 	o.bumpSettled = true
-	b, err := plan.ChooseBump(ctx, r, o.Member)
+	b, err := plan.ChooseBump(ctx, *r, o.Member)
 	if err != nil {
-		warnings = append(warnings, fmt.Errorf("%w; the revision may not exceed those of earlier restores", err))
+		r.Warnings = append(r.Warnings, fmt.Errorf("%w; the revision may not exceed those of earlier restores", err))
 	}
 	switch {
 	case o.BumpGiven:
-		if r.Revision+o.Store.Bump <= b.Highest && (!b.Shared || b.Amount != o.Store.Bump) {
-			warnings = append(warnings, fmt.Errorf("another history or restore reached revision %d, so its watchers can miss changes with this --bump-revision", b.Highest))
+		safe := backup.BumpAbove(r.Revision, b.Highest)
+		tooSmall := r.Revision+o.Store.Bump <= b.Highest || safe > max(o.Store.Bump, backup.BumpStep)
+		if tooSmall && (!b.Shared || b.Amount != o.Store.Bump) {
+			r.Warnings = append(r.Warnings, fmt.Errorf("another history or restore reached revision %d, so its watchers can miss changes; "+
+				"if you are replacing a cluster that served that revision, restore all members with --bump-revision=%d", b.Highest, safe))
 		}
+	case b.Repeated:
+		return fmt.Errorf("this member and others were already restored to this state; to join those members, pass --bump-revision=%d; "+
+			"to replace their cluster, restore all members with --bump-revision=%d", b.Highest-r.Revision, b.Amount)
 	case o.toSnapshot:
 		if o.advisedBump = b.Amount; b.Amount > backup.BumpStep {
-			warnings = append(warnings, fmt.Errorf("another history or restore reached revision %d; restore the snapshot with --bump-revision=%d", b.Highest, b.Amount))
+			r.Warnings = append(r.Warnings, fmt.Errorf("another history or restore reached revision %d; restore the snapshot with --bump-revision=%d", b.Highest, b.Amount))
 		}
 	default:
 		if o.Store.Bump = b.Amount; b.Shared {
-			warnings = append(warnings, fmt.Errorf("the last restore was of the same state, so this member gets the same revision and can join that cluster; "+
+			r.Warnings = append(r.Warnings, fmt.Errorf("the last restore was of the same state, so this member gets the same revision and can join that cluster; "+
 				"to replace that cluster, restore with --bump-revision=%d", b.Amount+backup.BumpStep))
 		}
 	}
-	return warnings
+	return nil
 }
 
 // recordBump notes the bumped revision in the backup. A read-only backup stays restorable, so a failure is a warning.

@@ -11,11 +11,19 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
-	"github.com/quartet-kv/quartet/deploy/internal/install"
 )
 
 // countedBaseBytesMax is the size of the largest base whose chain is loaded only to count its keys.
 const countedBaseBytesMax = 256 << 20
+
+// Check returns the error with which a restore would refuse the plan. Without a tempDir, it does not load the data.
+func (o Backup) Check(ctx context.Context, plan *backup.Plan, tempDir string) error {
+	if tempDir == "" {
+		return o.checkChoice(ctx, plan, "")
+	}
+	_, _, err := o.writeStore(ctx, plan, "", tempDir)
+	return err
+}
 
 // checkChoice returns an error that describes the candidates, if the plan's chain may not be the one that the user wants.
 func (o Options) checkChoice(ctx context.Context, plan *backup.Plan, tempDir string) error {
@@ -36,17 +44,14 @@ func (o Options) checkChoice(ctx context.Context, plan *backup.Plan, tempDir str
 		`select a chain with "quartet backup restore --chain NUMBER":%s`, &list)
 }
 
-// countKeys loads a plan into a temporary store, and returns the number of its keys.
+// countKeys returns the number of keys that a plan restores. The caller owns tempDir, and removes it.
 func (o Options) countKeys(ctx context.Context, plan *backup.Plan, tempDir string) (keys int64, err error) {
-	if plan.BaseBytes() > countedBaseBytesMax {
-		return 0, fmt.Errorf("its base has %d MiB", plan.BaseBytes()>>20)
+	if tempDir == "" || plan.BaseBytes() > countedBaseBytesMax {
+		return 0, fmt.Errorf("counting needs a trial restore, and a base of at most %d MiB", countedBaseBytesMax>>20)
 	}
-	temp, err := os.MkdirTemp(tempDir, "count-")
-	if err != nil {
-		return 0, err
-	}
-	defer os.RemoveAll(temp)
-	store, _, err := o.Load(ctx, plan, filepath.Join(temp, install.StoreDir), temp)
+	dir := filepath.Join(tempDir, "count")
+	defer os.RemoveAll(dir)
+	store, _, err := o.Load(ctx, plan, dir, tempDir)
 	if err != nil {
 		return 0, err
 	}

@@ -41,7 +41,7 @@ kubectl -n shop get configmap first
 make_mistake second
 kill $backup
 wait $backup
-NAME=node PEER=https://$address:2380 MEMBERS=node=https://$address:2380
+BUMP=1000000000 NAME=node PEER=https://$address:2380 MEMBERS=node=https://$address:2380
 follow $page 'stop_pods kube-apiserver kube-controller-manager'
 follow $page '--data-dir /var/lib/etcd --to-time'
 controllers_work "after the restore"

@@ -98,5 +98,7 @@ func TestRestoreRefusesTheChainOfAnEmptyCluster(t *testing.T) {
 			t.Errorf("got %q, want %s with %d keys", line, chains[i], count)
 		}
 	}
+	f.checkVerifyFails("the newest chain does not continue an older one")
+	f.checkVerifyFails("keys: 3", "--temp-dir", t.TempDir())
 	f.checkRestore(lost, "--chain=1")
 }

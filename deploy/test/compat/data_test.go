@@ -71,7 +71,7 @@ func (f fixture) open(t *testing.T, program string) *cluster {
 		run(t, c.dir, program, "snapshot", "restore", snapshotFile, "--data-dir=data/m1", "--engine="+c.engine, "--bump-revision=0")
 	}
 	if f.backup() {
-		run(t, c.dir, append([]string{program, "backup", "verify"}, f.backupSource()...)...)
+		run(t, c.dir, append([]string{program, "backup", "verify", "--temp-dir", t.TempDir()}, f.backupSource()...)...)
 		restore := []string{program, "backup", "restore", "--data-dir=data/m1", "--engine=" + c.engine, "--bump-revision=0"}
 		run(t, c.dir, append(restore, f.backupSource()...)...)
 	}

@@ -25,12 +25,14 @@ wait $backup
 {{backup: --identity-file}}
 over
 
+bump=1000000000
 {
 {{backup: --data-dir newest}}
 {{backup: --output restored.db}}
 {{backup: --chain 1}}
 } >restores
 for result in 'newest to revision 4' {by-revision,by-time,restored.db,first-chain}' to revision 3'; do grep "^restored $result " restores; done
+test "$(grep -c 'bumped to 100000000[34]$' restores)" = 4
 quartet snapshot inspect restored.db
 
 echo garbage >>"$(find backups -name '*.changes' | sort | tail -1)"
