@@ -18,7 +18,9 @@ const (
 	maintainInterval = 250 * time.Millisecond
 	authPollInterval = 10 * time.Second
 	// These limits apply to the bases for changed users and roles; see authPause.
-	authPauseMin, authPauseMax, authPauseWindow = time.Minute, 4 * time.Hour, 24 * time.Hour
+	authPauseMin    = time.Minute
+	authPauseMax    = 4 * time.Hour
+	authPauseWindow = 24 * time.Hour
 	// To bound the load on the source, no base follows another for basePauseFactor times the duration of its snapshot.
 	basePauseFactor = 4
 	// snapshotTimeout bounds the download of a snapshot, and catchUpTimeout the wait for the changes up to its revision.

@@ -41,7 +41,7 @@ func restoreID(r Restored, member string) (stateID, memberID string) {
 func (p *Plan) ChooseBump(ctx context.Context, r Restored, member string) (b Bump, err error) {
 	stateID, memberID := restoreID(r, member)
 	b.Highest = p.highest
-	var members []string // of the last restore
+	members := map[int64][]string{} // by the revision at which they start
 	for object, listErr := range p.target.List(ctx, restoresDir, "") {
 		if listErr != nil {
 			b.Shared, err = false, listErr
@@ -52,16 +52,14 @@ func (p *Plan) ChooseBump(ctx context.Context, r Restored, member string) (b Bum
 		if len(parts) != 3 || revision < b.Highest {
 			continue
 		}
-		if revision > b.Highest {
-			b.Highest, b.Shared, members = revision, true, nil
-		}
-		b.Shared = b.Shared && parts[1] == stateID
-		members = append(members, parts[2])
+		b.Shared = (b.Shared || revision > b.Highest) && parts[1] == stateID
+		b.Highest = revision
+		members[revision] = append(members[revision], parts[2])
 	}
 	// A bump that a user gave may be too small.
 	b.Shared = b.Shared && b.Highest >= p.highest+unseenRevisionsMax
-	b.Repeated = b.Shared && slices.Contains(members, memberID) && len(members) > 1
-	b.Shared = b.Shared && !slices.Contains(members, memberID)
+	b.Repeated = b.Shared && slices.Contains(members[b.Highest], memberID) && len(members[b.Highest]) > 1
+	b.Shared = b.Shared && !slices.Contains(members[b.Highest], memberID)
 	b.Amount = BumpAbove(r.Revision, b.Highest)
 	if b.Shared {
 		b.Amount = b.Highest - r.Revision

@@ -109,7 +109,7 @@ func (c Config) checkOwner(logDir string) error {
 	now := placeOf(local, logDir)
 	// Each restore keeps the log that it has replaced. Release 0.5.0 wrote an ID only then, so an ID accounts for one such log.
 	replaced, _ := fs.Glob(os.DirFS(filepath.Dir(logDir)), restoreAside+"*") // the pattern is valid
-	predatesUpgrade := recorded == place{} && sameFile(owner.dataDir, dir) && (len(replaced) == 0 || len(replaced) == 1 && got != "")
+	predatesUpgrade := recorded == place{} && sameFile(owner.dataDir, dir) && (len(replaced) == 0 || (len(replaced) == 1 && got != ""))
 	named := sameFile(logDir, c.logTarget())
 	namesOther := c.logTarget() != "" && !named
 	const forCopy = "A copy of a data directory needs a copy of the log in its own --wal-dir."

@@ -46,7 +46,8 @@ func TestVerifyFindsABaseThatNoStoreLoads(t *testing.T) {
 	f.must(err)
 	base, err := os.ReadFile(bases[0])
 	f.must(err)
-	const magicBytes, lengthBytes = 8, 4
+	const magicBytes = 8
+	const lengthBytes = 4
 	header := base[:magicBytes+lengthBytes+binary.BigEndian.Uint32(base[magicBytes:])]
 	sum := sha256.Sum256(header)
 	f.must(os.WriteFile(bases[0], append(header, sum[:]...), 0o600))
