@@ -1,7 +1,7 @@
 go = . deploy/goenv.sh && go
 quick = ./deploy/test/acceptance ./stored/... ./consensusd/... ./gatewayd/... ./leased/... ./services/...
 
-.PHONY: help run compose build test test-all lint release
+.PHONY: help run compose upgrade build test test-all lint release
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-9s %s\n", $$1, $$2 }' Makefile
@@ -12,6 +12,9 @@ run: build ## Run a cluster until Ctrl-C; ARGS=--console-writes passes a flag to
 
 compose: ## Build the image, and start the cluster of docker-compose.yml
 	deploy/docker/up.sh $(ARGS)
+
+upgrade: ## Build the image, and upgrade that cluster while it serves
+	deploy/docker/up.sh --upgrade
 
 build: ## Build bin/quartet and bin/etcdctl
 	$(go) build -ldflags=-s -o bin/ ./deploy/cmd/quartet go.etcd.io/etcd/etcdctl/v3

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Builds the image and bin/etcdctl, and starts the cluster of docker-compose.yml. The arguments go to Compose's "up".
+# With --upgrade, it runs upgrade.sh instead of "up".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 fail() { echo "$1" >&2; exit 1; }
@@ -37,6 +38,7 @@ if [[ ! -e bin/etcdctl && $OSTYPE == linux* ]]; then
   docker cp "$container:/usr/local/bin/etcdctl" bin
 fi
 
+[[ ${1-} != --upgrade ]] || { deploy/docker/upgrade.sh; exit; }
 # "up --detach" would hide the warnings, and may stop containers before it fails.
 $compose run --rm -T check </dev/null
 stop="To stop the cluster and keep its data, run: $compose --profile '*' down"

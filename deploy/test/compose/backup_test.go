@@ -51,7 +51,7 @@ func TestKeptCluster(t *testing.T) {
 	c.shell("etcdctl --user root:change-me auth disable")
 	c.shell(restore[1]) // a cluster that has never had auth
 	for _, section := range []string{"Enable auth", "Enable TLS"} {
-		c.shell(c.blocks(section)[0])
+		c.follow(c.blocks(section)[0])
 		for _, service := range []string{"gatewayd", "quartet", "backup"} {
 			c.waitHealthy(service)
 		}

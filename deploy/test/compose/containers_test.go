@@ -53,7 +53,8 @@ type composed struct {
 	root    string // of the clone in which the commands run
 	dir     string // holds the files that the guide's commands write, such as .env
 	name    string
-	first   int // port
+	first   int    // port
+	exports string // see follow
 }
 
 // TestCompose starts the cluster that docker-compose.yml describes, with an image
@@ -158,11 +159,16 @@ func (c *composed) requireListedURLsWork(port int, network, service string, want
 
 func (c *composed) eventually(what string, condition func() bool) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.ctx, writeWithin)
+	c.within(writeWithin, what, condition)
+}
+
+func (c *composed) within(limit time.Duration, what string, condition func() bool) {
+	c.t.Helper()
+	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	for !condition() {
 		if clock.Sleep(ctx, 100*time.Millisecond) != nil {
-			c.t.Fatalf("not within %v: %s", writeWithin, what)
+			c.t.Fatalf("not within %v: %s", limit, what)
 		}
 	}
 }

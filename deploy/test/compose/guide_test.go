@@ -19,6 +19,8 @@ const guidePage = "deploy/docs/compose.md"
 
 var fenced = regexp.MustCompile("(?s)```\\w+\n(.*?)```")
 
+var clientExport = regexp.MustCompile(`(?m)^export ETCDCTL_.*\n`)
+
 // TestGuide runs the guide's blocks, and checks that the console shows what the guide says.
 func TestGuide(t *testing.T) {
 	tier.Compose.Require(t)
@@ -128,16 +130,24 @@ func (c *composed) shell(block string) string {
 	return out
 }
 
+// follow is like shell, but keeps the variables that the blocks export for etcdctl.
+func (c *composed) follow(block string) string {
+	c.t.Helper()
+	out := c.shell(c.exports + block)
+	c.exports += strings.Join(clientExport.FindAllString(block, -1), "")
+	return out
+}
+
 // adapt gives a block the project's name, image, ports and directory.
 func (c *composed) adapt(block string) string {
 	return strings.NewReplacer(
-		"make compose", "(set -a; . "+c.dir+"/.env; make compose)",
+		"make compose", "(set -a; . "+c.dir+"/.env; make compose)", "make upgrade", "(set -a; . "+c.dir+"/.env; make upgrade)",
 		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
 		"quartet:latest", c.image, "quartet:own", c.image+"-own",
 		"rescue etcdctl", "rescue etcdctl", "etcdctl --endpoints=https", "etcdctl --endpoints=https", // these keep their endpoints
 		"etcdctl --endpoints=127.0.0.1:2391", "etcdctl --endpoints="+c.addr(compactPort), "etcdctl", "etcdctl --endpoints="+c.addr(balancerPort),
 		" .env", " "+c.dir+"/.env", " bin/", " "+c.dir+"/", " backup.db", " "+c.dir+"/backup.db", " ca.crt", " "+c.dir+"/ca.crt",
-		" user-shop", " "+c.dir+"/user-shop",
+		" user-shop", " "+c.dir+"/user-shop", "=ca.crt\n", "="+c.dir+"/ca.crt\n", "=user-shop", "="+c.dir+"/user-shop",
 	).Replace(block)
 }
 
@@ -173,6 +183,11 @@ func TestApplication(t *testing.T) {
 	c.compose("--profile", "quartet-backup", "up", "--detach", "--scale", "app=0")
 	t.Cleanup(func() { c.program = append(c.program, "--profile", "quartet-backup") })
 	c.waitHealthy("quartet-backup")
+	gateway := c.container("quartet-gatewayd")
+	c.run("deploy/docker/upgrade.sh", c.program[slices.Index(c.program, "--project-name"):]...)
+	if slices.Contains(c.containers("quartet-gatewayd"), gateway) {
+		t.Error("the upgrade has kept the old gateway")
+	}
 	for _, service := range own {
 		command := c.docker("inspect", "--format={{.Config.Cmd}}", c.container(service))
 		if strings.TrimSpace(command) != "[nats --listen=0.0.0.0:2379]" {

@@ -72,7 +72,7 @@ func prefixNames(file *yaml.Node) {
 	}
 	names := strings.Join(hosts, "|")
 	renamer{
-		address: regexp.MustCompile(`([=,/])(` + names + `)(:\d|\.peers)`),
+		address: regexp.MustCompile(`([=,/-])(` + names + `)(:\d|\.peers)`),
 		host:    regexp.MustCompile(`\b(` + names + `)\b`),
 	}.visit(file, "")
 }

@@ -1,19 +1,15 @@
 package compose
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
@@ -73,46 +69,14 @@ func (c *composed) failWithoutLessor() {
 	c.compose("up", "--detach")
 }
 
-// upgrade gives the image's tag to another image, and replaces all containers while clients write.
+// upgrade gives the image's tag to another image, as a pull does, and upgrades while clients write.
 func (c *composed) upgrade() {
-	old := strings.TrimSpace(c.docker("inspect", "--format={{.Id}}", c.image))
-	c.write(filepath.Join(c.dir, "next", "Dockerfile"), "FROM "+c.image+"\nLABEL release=next\n")
+	c.write(filepath.Join(c.dir, "next", "Dockerfile"), "FROM "+c.image+"\nLABEL quartet.built-as=next\n")
 	c.docker("build", "--tag", c.image, filepath.Join(c.dir, "next"))
-
-	cl, err := clientv3.New(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}, Logger: zap.NewNop()})
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer cl.Close()
-	writing, stop := context.WithCancel(c.ctx)
-	defer stop()
-	var writers errgroup.Group
-	longest := make([]time.Duration, 4)
-	for i := range longest {
-		writers.Go(func() error {
-			for writing.Err() == nil {
-				began := time.Now()
-				_, err := cl.Put(c.ctx, "upgrade", "")
-				if err != nil {
-					return err
-				}
-				longest[i] = max(longest[i], time.Since(began))
-			}
-			return nil
-		})
-	}
+	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
 	c.shell(c.blocks("Upgrade")[0])
-	stop()
-	err = writers.Wait()
-	if err != nil {
-		c.t.Errorf("a write failed during the upgrade: %v", err)
-	}
-	c.t.Logf("the longest write of the upgrade took %v", slices.Max(longest))
-	all := strings.Fields(c.docker("ps", "--all", "--quiet", "--filter=label=com.docker.compose.project="+c.name))
-	images := c.docker(append([]string{"inspect", "--format={{.Name}} {{.Image}}"}, all...)...)
-	if strings.Contains(images, old) {
-		c.t.Errorf("containers still have the image %s:\n%s", old, images)
-	}
+	finish()
+	c.replaceBalancer(1)
 }
 
 func (c *composed) audit() {
@@ -123,13 +87,19 @@ func (c *composed) audit() {
 	})
 }
 
-// backUpToDirectory also undoes a prefix, runs the doctor, and stops the cluster without a loss.
-func (c *composed) backUpToDirectory() {
+// backupDirectory returns a path for the backup, and the prefix of a command that needs root.
+func (c *composed) backupDirectory() (string, string) {
 	dir, sudo := filepath.Join(c.dir, "backups"), "sudo "
 	if os.Getuid() == 0 {
 		sudo = ""
 	}
 	c.t.Cleanup(func() { _ = exec.Command("sh", "-c", sudo+`chown -R "$0" "$1"`, fmt.Sprint(os.Getuid()), dir).Run() })
+	return dir, sudo
+}
+
+// backUpToDirectory also undoes a prefix, runs the doctor, and stops the cluster without a loss.
+func (c *composed) backUpToDirectory() {
+	dir, sudo := c.backupDirectory()
 	c.set("COMPOSE_PROFILES", "backup")
 	c.shell(strings.NewReplacer("sudo ", sudo, "/srv/quartet-backups", dir).Replace(c.blocks("Keep the backup elsewhere")[0]))
 	c.waitHealthy("backup")
@@ -172,15 +142,15 @@ func (c *composed) backUpToBucket() {
 
 // changePassword ends with the password of the section "Enable auth".
 func (c *composed) changePassword() {
-	c.shell(c.blocks("Enable auth")[0])
+	c.follow(c.blocks("Enable auth")[0])
 	blocks := c.blocks("Change root's password")
-	c.shell(blocks[0])
+	c.follow(blocks[0])
 	c.waitHealthy("backup")
 	c.shell("etcdctl --user root:new-secret get /hello")
 
 	_, rest, _ := strings.Cut(blocks[0], "\n")
 	c.t.Cleanup(func() { _ = exec.Command("docker", "rm", "--force", c.name+"_rescue").Run() })
-	c.shell(strings.ReplaceAll(blocks[1]+rest, "new-secret", "change-me"))
+	c.follow(strings.ReplaceAll(blocks[1]+rest, "new-secret", "change-me"))
 	c.waitHealthy("backup")
 	c.shell("etcdctl --user root:change-me get /hello")
 }
@@ -188,9 +158,9 @@ func (c *composed) changePassword() {
 // connectRemotely uses a second loopback address in place of the machine's public address.
 func (c *composed) connectRemotely() {
 	const host = "127.0.0.2"
-	c.shell(c.blocks("Enable TLS")[0])
+	c.follow(c.blocks("Enable TLS")[0])
 	address := fmt.Sprintf("%s:%d", host, c.first+balancerPort)
-	out := c.shell(strings.NewReplacer("0.0.0.0", host, "db.example.com:2379", address, "db.example.com", host).Replace(c.blocks("Connect from other machines")[0]))
+	out := c.follow(strings.NewReplacer("0.0.0.0", host, "db.example.com:2379", address, "db.example.com", host).Replace(c.blocks("Connect from other machines")[0]))
 	if !strings.Contains(out, "https://"+address) {
 		c.t.Errorf("the remote client printed %s", out)
 	}

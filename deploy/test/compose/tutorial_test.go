@@ -16,6 +16,12 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
+const (
+	// blockWithin limits one block of a page, which may build the image and upgrade the cluster.
+	blockWithin = 2 * startWithin
+	shellEnded  = "the shell has ended"
+)
+
 var (
 	// tutorialStep matches a block of commands, a block of output, or the edit in the console.
 	tutorialStep = regexp.MustCompile("(?s)```(sh|text)\n(.*?)```|replace the value with `(\\w+)`")
@@ -23,12 +29,13 @@ var (
 )
 
 // TestTutorial types the tutorial's commands into one shell, and waits for each output that the page shows.
-// The workers must print nothing else.
+// The workers must print nothing else. Another project of the same clone must keep its volumes.
 func TestTutorial(t *testing.T) {
 	tier.Compose.Require(t)
-	c := newComposed(t)
-	c.run("deploy/docker/build.sh", c.image)
-	c.set("QUARTET_ENGINE_3", "badger")
+	c := newClone(t)
+	other := c.name + "_store-1" // of the project that the directory's name selects
+	c.run("make", "compose", "ARGS=--no-start")
+	names := c.renameProject("quartet-tutorial", "quartet:tutorial")
 	page := c.read("deploy/docs/tutorial.md")
 	term := c.openTerminal()
 	var began int // where the output of the last step begins
@@ -36,7 +43,7 @@ func TestTutorial(t *testing.T) {
 		switch step[1] {
 		case "sh":
 			began = len(term.screen())
-			term.enter(c.adapt(strings.ReplaceAll("\n"+step[2], "\nbin/", "\nETCDCTL_ENDPOINTS="+c.addr(balancerPort)+" bin/")))
+			term.enter(names.Replace(step[2]))
 		case "text":
 			c.eventually("the step prints\n"+step[2], func() bool { return shows(term.screen()[began:], step[2]) })
 		default:
@@ -44,6 +51,8 @@ func TestTutorial(t *testing.T) {
 			c.editInConsole("/config/greeting", step[3])
 		}
 	}
+	c.docker("volume", "inspect", other)
+	c.run("test", "!", "-e", ".env")
 	got := slices.Sorted(slices.Values(workerLine.FindAllString(term.screen(), -1)))
 	want := slices.Sorted(slices.Values(workerLine.FindAllString(page, -1)))
 	if len(want) == 0 || !slices.Equal(got, want) {
@@ -107,7 +116,7 @@ func (c *composed) openTerminal() *terminal {
 	}
 	defer output.Close()
 	cmd := exec.Command("bash", "-e")
-	cmd.Dir = "../../.."
+	cmd.Dir = c.root
 	cmd.Env = c.env
 	cmd.Stdout = output
 	cmd.Stderr = output
@@ -126,6 +135,7 @@ func (c *composed) openTerminal() *terminal {
 		_ = cmd.Wait()
 		c.t.Log(term.screen())
 	})
+	term.enter("trap 'echo " + shellEnded + "' EXIT\n")
 	return term
 }
 
@@ -137,7 +147,13 @@ func (term *terminal) enter(commands string) {
 	if err != nil {
 		term.c.t.Fatal(err)
 	}
-	term.c.eventually("these commands succeed:"+commands, func() bool { return strings.Contains(term.screen(), prompt) })
+	term.c.within(blockWithin, "these commands succeed:\n"+commands, func() bool {
+		screen := term.screen()
+		if strings.Contains(screen, shellEnded) {
+			term.c.t.Fatalf("these commands failed:\n%s", commands)
+		}
+		return strings.Contains(screen, prompt)
+	})
 }
 
 func (term *terminal) screen() string {

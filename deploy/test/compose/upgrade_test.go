@@ -1,0 +1,191 @@
+package compose
+
+import (
+	"bufio"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// releaseCommit is release 0.6.0.
+const releaseCommit = "8c3e2e56"
+
+var (
+	compactMembers = []string{"member-1", "member-2", "member-3"}
+	daemons        = strings.Fields("gatewayd nats stored-1 stored-2 stored-3 leased-1 leased-2 leased-3 consensusd-1 consensusd-2 consensusd-3")
+)
+
+// TestUpgradeProtected upgrades a cluster with auth, TLS, three gateways and a backup. The cluster was restored, so
+// the upgrade also replaces its signing key.
+func TestUpgradeProtected(t *testing.T) {
+	c := newReleased(t)
+	c.set("QUARTET_GATEWAYS", "3")
+	c.set("COMPOSE_PROFILES", "backup")
+	c.follow(c.blocks("Enable auth")[0])
+	c.follow(c.blocks("Enable TLS")[0])
+	c.follow("etcdctl snapshot save backup.db\n" + c.blocks("Restore")[1])
+	c.waitHealthy("backup")
+	c.updateClone()
+	secure, err := transport.TLSInfo{TrustedCAFile: filepath.Join(c.dir, "ca.crt")}.ClientConfig()
+	c.must(err)
+	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}, TLS: secure, Username: "root", Password: "change-me"})
+	c.shell(c.blocks("Upgrade")[0])
+	finish()
+	c.requireUpgraded("backup")
+	c.compose("exec", "-T", "backup", "quartet", "backup", "verify", "--from=/data/backups")
+	c.replaceBalancer(3)
+}
+
+// TestUpgradeInterrupted kills the command in each kind of step, and between the actions of one replacement.
+func TestUpgradeInterrupted(t *testing.T) {
+	c := newReleased(t)
+	c.compose("up", "--detach")
+	c.updateClone()
+	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
+	for _, event := range []string{"create gatewayd", "kill gatewayd", "create stored", "die consensusd", "destroy leased", "create consensusd", "die nats"} {
+		c.interruptUpgrade(event)
+	}
+	c.shell(c.blocks("Upgrade")[0])
+	finish()
+	c.replaceBalancer(1)
+}
+
+// TestUpgradeCompact also moves the peer ports to their own network.
+func TestUpgradeCompact(t *testing.T) {
+	c := newReleased(t)
+	c.shell(c.blocks("Profiles")[0])
+	c.updateClone()
+	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(compactPort), c.addr(compactPort + 1), c.addr(compactPort + 2)}})
+	c.interruptUpgrade("die member")
+	c.shell(c.blocks("Upgrade")[0])
+	finish()
+	c.requireUpgraded(compactMembers...)
+	for _, member := range compactMembers {
+		c.requirePeerPortClosed(member, "members")
+	}
+	if len(c.containers("gatewayd")) > 0 {
+		t.Error("the upgrade has started the default cluster")
+	}
+}
+
+// TestUpgradeStopsAtUnhealthyMember gives the stores a flag with which they cannot start. Only one member may get it,
+// even if the command is repeated.
+func TestUpgradeStopsAtUnhealthyMember(t *testing.T) {
+	c := newReleased(t)
+	c.compose("up", "--detach")
+	c.updateClone()
+	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
+	override := filepath.Join(c.root, "docker-compose.override.yml")
+	c.write(override, "services: {stored-1: &broken {entrypoint: [/quartet, --broken=true]}, stored-2: *broken, stored-3: *broken}")
+	for range 2 {
+		out := c.shell("export WAIT_SECONDS=30; ! " + c.blocks("Upgrade")[0])
+		replaced := slices.DeleteFunc([]string{"stored-1", "stored-2", "stored-3"}, func(store string) bool { return !c.isUpgraded(store) })
+		if len(replaced) != 1 || !strings.Contains(out, "repeat the command") {
+			t.Fatalf("the upgrade has replaced %s:\n%s", replaced, out)
+		}
+	}
+	c.run("rm", override)
+	c.shell(c.blocks("Upgrade")[0])
+	finish()
+	c.requireUpgraded(daemons...)
+}
+
+// newReleased returns a project with the clone and the image of the release.
+func newReleased(t *testing.T) *composed {
+	tier.Compose.Require(t)
+	var released string
+	t.Cleanup(func() { _ = exec.Command("docker", "rmi", released).Run() }) // after the containers
+	c := newComposed(t)
+	released = c.image + "-released"
+	c.run("bash", "-eo", "pipefail", "-c", `. deploy/goenv.sh; git archive "$0" | tar -x -C "$1"; "$1/deploy/docker/build.sh" "$2"`, releaseCommit, c.dir, released)
+	c.docker("tag", released, c.image)
+	c.root = c.dir
+	c.env = append(c.env, patientLogin)
+	return c
+}
+
+// updateClone replaces the release's files with the working tree. It frees the image's name, because a build replaces
+// an image of the release only under the default name.
+func (c *composed) updateClone() {
+	c.root = repository
+	c.run("sh", "-ec", `git ls-tree --name-only "$0" | (cd "$1" && xargs rm -r)`, releaseCommit, c.dir)
+	c.copyClone()
+	c.docker("rmi", c.image)
+}
+
+// interruptUpgrade starts the upgrade, and kills all its processes at an event of Docker, such as "die stored".
+func (c *composed) interruptUpgrade(event string) {
+	events := exec.CommandContext(c.ctx, "docker", "events", "--since="+time.Now().Format(time.RFC3339Nano),
+		"--filter=label=com.docker.compose.project="+c.name, `--format={{.Action}} {{index .Actor.Attributes "com.docker.compose.service"}}`)
+	stream, err := events.StdoutPipe()
+	c.must(err)
+	c.must(events.Start())
+	var out strings.Builder
+	upgrade := exec.CommandContext(c.ctx, "sh", "-ec", c.adapt(c.blocks("Upgrade")[0]))
+	upgrade.Dir = c.root
+	upgrade.Env = c.env
+	upgrade.Stdout = &out
+	upgrade.Stderr = &out
+	upgrade.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	c.must(upgrade.Start())
+	go func() {
+		for lines := bufio.NewScanner(stream); lines.Scan(); {
+			if strings.HasPrefix(lines.Text(), event) {
+				_ = syscall.Kill(-upgrade.Process.Pid, syscall.SIGKILL) // Wait reports the outcome
+				return
+			}
+		}
+	}()
+	err = upgrade.Wait()
+	c.must(events.Process.Kill())
+	_ = events.Wait() // it was killed
+	if upgrade.ProcessState.Exited() {
+		c.t.Fatalf("the upgrade ended before %q: %v\n%s", event, err, &out)
+	}
+	c.t.Logf("%s: interrupted at %q", time.Now().Format(time.StampMilli), event)
+}
+
+// replaceBalancer follows an upgrade. It must leave no container of another image, and must replace no daemon again.
+func (c *composed) replaceBalancer(gateways int) {
+	c.requireUpgraded(daemons...)
+	list := func() (all []string) {
+		for _, service := range daemons {
+			for _, id := range c.containers(service) {
+				all = append(all, fmt.Sprint(service, "=", id))
+			}
+		}
+		return all
+	}
+	before := list()
+	c.shell(c.blocks("Upgrade")[1])
+	after := list()
+	if !slices.Equal(before, after) || len(after) != len(daemons)-1+gateways {
+		c.t.Errorf("with %d gateways, the upgrade left %s, and the next step left %s", gateways, before, after)
+	}
+	c.requireUpgraded("quartet", "probe", "ready", "check", "certs")
+}
+
+func (c *composed) requireUpgraded(services ...string) {
+	c.t.Helper()
+	for _, service := range services {
+		if !c.isUpgraded(service) {
+			c.t.Errorf("%s still has the old image", service)
+		}
+	}
+}
+
+func (c *composed) isUpgraded(service string) bool {
+	containers := c.containers(service)
+	images := c.docker(append([]string{"inspect", "--format={{.Image}}"}, containers...)...)
+	return strings.Count(images, c.imageID()) == len(containers)
+}
