@@ -17,6 +17,7 @@ import (
 // The clients that an upgrade must not disturb.
 const (
 	putTimeout   = 5 * time.Second
+	putSlow      = time.Second // such puts are logged
 	leaseSeconds = 10
 	writerCount  = 4
 	// putInterval limits each writer's rate. It is short, so that a cut connection almost always has a put in flight.
@@ -86,6 +87,9 @@ func (c *composed) putUntil(ctx context.Context, cl *clientv3.Client) (longest t
 		if err != nil {
 			c.t.Errorf("the put of %s failed: %v", began.Format(time.StampMilli), err)
 			break
+		}
+		if time.Since(began) > putSlow {
+			c.t.Logf("the put of %s took %v", began.Format(time.StampMilli), time.Since(began))
 		}
 		_ = clock.Sleep(ctx, putInterval-time.Since(began)) // the loop checks ctx
 	}
