@@ -34,7 +34,8 @@ func TestTutorial(t *testing.T) {
 	tier.Compose.Require(t)
 	c := newClone(t)
 	other := c.name + "_store-1" // of the project that the directory's name selects
-	c.run("make", "compose", "ARGS=--no-start")
+	c.run("deploy/docker/build.sh", c.image)
+	c.compose("up", "--no-start", "--no-deps", "stored-1")
 	names := c.renameProject("quartet-tutorial", "quartet:tutorial")
 	page := c.read("deploy/docs/tutorial.md")
 	term := c.openTerminal()
