@@ -25,7 +25,7 @@ var (
 	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
 	// notWalked matches the blocks that run tests, and those that deploy/test/compose,
 	// deploy/kubernetes, deploy/release and deploy/cmd/simulate test.
-	notWalked = regexp.MustCompile(`docker (compose|build) |kubectl |helm |quartet@latest|deploy/cmd/simulate|go test |make (compose|test)|\.ci/`)
+	notWalked = regexp.MustCompile(`docker (compose|build) |kubectl |helm |quartet@latest|deploy/cmd/simulate|go test |make (compose|upgrade|test)|\.ci/`)
 )
 
 // block is a code block with commands.
