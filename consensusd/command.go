@@ -69,12 +69,12 @@ func (c *commandConfig) backup() (Backup, error) {
 // standalone is a consensusd that cannot restore a backup, because another process owns the store's directory.
 type standalone struct{ *Consensusd }
 
-// Run adds the operator's steps to ErrRestore.
+// Run runs the daemon. If the cluster needs a restore, the error names the commands for separate daemons.
 func (s standalone) Run(ctx context.Context) error {
 	err := s.Consensusd.Run(ctx)
 	if errors.Is(err, ErrRestore) {
-		return fmt.Errorf(`%w: stop all daemons, run "quartet backup restore --from URL --to-revision N --data-dir DIR" for each member `+
-			"with the same N, and start its consensusd on DIR/consensus and its stored on DIR/store", err)
+		return fmt.Errorf(`%w: stop all daemons, run "quartet backup restore --from URL --to-revision N --bump-revision B --data-dir DIR" for each member `+
+			"with the same N and B, and start its consensusd on DIR/consensus and its stored on DIR/store", err)
 	}
 	return err
 }
