@@ -1,10 +1,14 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
+	"syscall"
 	"text/tabwriter"
 	"time"
 
@@ -103,6 +107,7 @@ warns of missing files. It reads no base and no changes; "quartet backup verify"
 	return cmd
 }
 
+// backupVerify returns "backup verify". It handles signals, so that a trial restore removes its plain text.
 func backupVerify() *cobra.Command {
 	var from, identityFile, tempDir string
 	var ageMax time.Duration
@@ -115,6 +120,13 @@ would require --chain. With --temp-dir, the command also tries a restore of the 
 process may continue to run. Without --identity-file, encrypted files are checked by their checksums.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			context.AfterFunc(ctx, stop) // a second signal ends the process at once
+			_, err := os.Stat(tempDir)
+			if tempDir != "" && err != nil {
+				return fmt.Errorf("--temp-dir: %w", err)
+			}
 			if ageMax < 0 {
 				return fmt.Errorf("--max-age=%v: must not be negative", ageMax)
 			}
@@ -127,7 +139,7 @@ process may continue to run. Without --identity-file, encrypted files are checke
 				return err
 			}
 			b := bar.New(cmd.ErrOrStderr())
-			v, err := backup.Verify(cmd.Context(), target, identities, b.Report)
+			v, err := backup.Verify(ctx, target, identities, b.Report)
 			b.Clear()
 			for _, problem := range v.Problems {
 				fmt.Fprintln(cmd.OutOrStdout(), problem)
@@ -146,10 +158,10 @@ process may continue to run. Without --identity-file, encrypted files are checke
 			case v.Undecrypted:
 				fmt.Fprintln(cmd.OutOrStdout(), "encrypted files were checked by their checksums; --identity-file also decrypts them")
 			}
-			plan, err := backup.NewPlan(cmd.Context(), target, backup.Point{})
+			plan, err := backup.NewPlan(ctx, target, backup.Point{})
 			if err == nil {
 				plan.Identities = identities
-				err = restore.Backup{Options: restore.DefaultOptions()}.Check(cmd.Context(), plan, tempDir)
+				err = restore.Backup{Options: restore.DefaultOptions()}.Check(ctx, plan, tempDir)
 			}
 			if err != nil {
 				return fmt.Errorf("the files are intact, but a restore of the newest revision would fail: %w", withBackupRemedy(err))

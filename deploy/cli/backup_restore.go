@@ -45,7 +45,7 @@ Without --bump-revision, the command adds as many billions to the revision as ar
 every chain, every earlier restore and the data of --replace. It records the result in the backup.
 
 Give all members the same --bump-revision, and the same --to-revision or --to-time. They must print the
-same base. Without --bump-revision, the command refuses to repeat the restore of one of several members.
+same base. Without --bump-revision, a repeated restore gets a higher bump, and prints a warning.
 
 With --output, the command writes a snapshot that Quartet and etcd can restore. The snapshot's
 revision is bumped only if --bump-revision is given.

@@ -186,7 +186,7 @@ func printStartFlags(out, hints io.Writer, prefix, name string, self *pb.Member,
 		}
 	}
 	fmt.Fprintf(hints, "with separate daemons, set STORE and LEASE to the host:port of its stored and leased, and give its consensusd:\n"+
-		"  --join --name=%s %s\nwith \"quartet member\":\n", name, strings.Join(separate, " "))
+		"  --join --name=%s %s\nthe flags on standard output are for \"quartet member\"\n", name, strings.Join(separate, " "))
 	fmt.Fprintf(out, "%sstart it with an empty data directory and these flags:\n", prefix)
 	fmt.Fprintf(out, "  --name %s --initial-advertise-peer-urls %s --initial-cluster-state existing --initial-cluster %s\n",
 		name, strings.Join(self.PeerURLs, ","), strings.Join(initial, ","))

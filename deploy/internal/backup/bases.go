@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
@@ -113,6 +114,7 @@ func (w *Writer) download(ctx context.Context) (*snapshot, error) {
 	return &snapshot{baseFile: file, position: position, path: path, took: time.Since(start)}, nil
 }
 
+// authHash returns the hash of the source's users and roles, and records whether auth is enabled.
 func (w *Writer) authHash(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -125,6 +127,7 @@ func (w *Writer) authHash(ctx context.Context) (string, error) {
 			w.log.Warn("the source does not report password changes; a new password reaches the backup with the next base")
 		})
 	}
+	w.authEnabled = strings.HasSuffix(version, "enabled=true")
 	return authHash(version), nil
 }
 
@@ -160,12 +163,7 @@ func (c *chainWriter) maintain(ctx context.Context) {
 	for clock.Sleep(ctx, maintainInterval) == nil {
 		if time.Now().After(nextAuthPoll) {
 			nextAuthPoll = time.Now().Add(authPollInterval)
-			if auth, err := c.authHash(ctx); err != nil {
-				c.failed(ctx, "checking whether a base is due", err)
-			} else if auth != c.bases[len(c.bases)-1].auth && c.authBaseDue.IsZero() {
-				c.authBaseDue = time.Now().Add(authPause(c.bases, time.Now()))
-				c.log.Info("users or roles changed; a restore lacks the change until the next base", "due", FormatTime(c.authBaseDue))
-			}
+			c.pollAuth(ctx)
 		}
 		if time.Now().After(nextCheck) && !c.targetDown.Load() {
 			if read, err := c.checkNewestBase(ctx); err != nil {
@@ -178,6 +176,23 @@ func (c *chainWriter) maintain(ctx context.Context) {
 		if reason := c.baseDue(); reason != "" && time.Now().After(c.nextBase) {
 			_ = c.retryCostly(ctx, "taking a base", func() error { return c.addBase(ctx, reason) }) // the loop checks ctx
 		}
+	}
+}
+
+// pollAuth schedules a base if the users or roles have changed. That base does not wait if this process sees auth
+// enabled for the first time, because a restore of the newest base might then admit everyone.
+func (c *chainWriter) pollAuth(ctx context.Context) {
+	wasEnabled := c.authEnabled
+	auth, err := c.authHash(ctx)
+	switch {
+	case err != nil:
+		c.failed(ctx, "checking whether a base is due", err)
+	case auth == c.bases[len(c.bases)-1].auth:
+	case c.authEnabled && !wasEnabled:
+		c.authBaseDue = time.Now()
+	case c.authBaseDue.IsZero():
+		c.authBaseDue = time.Now().Add(authPause(c.bases, time.Now()))
+		c.log.Info("users or roles changed; a restore lacks the change until the next base", "due", FormatTime(c.authBaseDue))
 	}
 }
 

@@ -100,3 +100,31 @@ func TestPauseForChangedUsersIsBounded(t *testing.T) {
 		t.Errorf("after a quiet day, the pause is %v", authPause(bases, now))
 	}
 }
+
+func TestEnablingAuthAndRestartingWithAuthSkipThePause(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		stop := f.start()
+		for _, step := range []struct {
+			auth, want string
+			restart    bool
+		}{
+			{auth: "1,enabled=false", want: "1,enabled=false"},
+			{auth: "2,enabled=false", want: "1,enabled=false"},
+			{auth: "2,enabled=true", want: "2,enabled=true"},
+			{auth: "3,enabled=true", want: "2,enabled=true"},
+			{auth: "3,enabled=true", want: "3,enabled=true", restart: true},
+		} {
+			f.source.with(func() { f.source.auth = step.auth })
+			if step.restart {
+				f.must(stop())
+				stop = f.start()
+			}
+			time.Sleep(15 * time.Second)
+			got, _ := f.wantRestore(f.target, Point{}, f.source.revision())
+			if got.Auth != step.want {
+				f.Errorf("after %+v, a restore has the users %q", step, got.Auth)
+			}
+		}
+		f.must(stop())
+	})
+}

@@ -58,6 +58,7 @@ type Writer struct {
 	lock        *lock
 	tempDir     string
 	inexactAuth sync.Once
+	authEnabled bool        // at the last authHash
 	targetDown  atomic.Bool // the last heartbeat failed
 }
 

@@ -92,7 +92,7 @@ func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*i
 	return first, context.Cause(ctx)
 }
 
-// writeStore makes a finished store in dir, or a temporary one if dir is "". It fails if the user has to choose the chain or the bump.
+// writeStore makes a finished store in dir, or a temporary one if dir is "". It fails if the user has to choose the chain.
 func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string) (result backup.Restored, info stored.ImportInfo, err error) {
 	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
 	if err != nil {
@@ -107,10 +107,8 @@ func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir
 	if err != nil {
 		return result, info, err
 	}
-	err = o.settleBump(ctx, plan, &result)
-	if err == nil {
-		store.SetBump(o.Store.Bump)
-		info, err = store.Finish(stored.FinishOptions{})
-	}
+	o.settleBump(ctx, plan, &result)
+	store.SetBump(o.Store.Bump)
+	info, err = store.Finish(stored.FinishOptions{})
 	return result, info, errors.Join(err, store.Close())
 }

@@ -23,11 +23,11 @@ func (o Options) MemberName(name, dir string) string {
 	return host + ":" + dir
 }
 
-// settleBump chooses the bump once for all directories of a command, or warns if the user's bump is too small. It fails
-// if only the user can know whether the member is to join the last restored cluster or to replace it.
-func (o *Backup) settleBump(ctx context.Context, plan *backup.Plan, r *backup.Restored) error {
+// settleBump chooses the bump once for all directories of a command, or checks the user's bump. It adds a warning to r
+// if the bump may be too small, or may differ from that of the other members.
+func (o *Backup) settleBump(ctx context.Context, plan *backup.Plan, r *backup.Restored) {
 	if o.bumpSettled || o.BumpGiven && o.Store.Bump == 0 {
-		return nil
+		return
 	}
 	o.bumpSettled = true
 	b, err := plan.ChooseBump(ctx, *r, o.Member)
@@ -42,20 +42,20 @@ func (o *Backup) settleBump(ctx context.Context, plan *backup.Plan, r *backup.Re
 			r.Warnings = append(r.Warnings, fmt.Errorf("another history or restore reached revision %d, so its watchers can miss changes; "+
 				"if you are replacing a cluster that served that revision, restore all members with --bump-revision=%d", b.Highest, safe))
 		}
-	case b.Repeated:
-		return fmt.Errorf("this member and others were already restored to this state; to join those members, pass --bump-revision=%d; "+
-			"to replace their cluster, restore all members with --bump-revision=%d", b.Highest-r.Revision, b.Amount)
 	case o.toSnapshot:
 		if o.advisedBump = b.Amount; b.Amount > backup.BumpStep {
 			r.Warnings = append(r.Warnings, fmt.Errorf("another history or restore reached revision %d; restore the snapshot with --bump-revision=%d", b.Highest, b.Amount))
 		}
+	case b.Repeated:
+		o.Store.Bump = b.Amount
+		r.Warnings = append(r.Warnings, fmt.Errorf("other members were already restored to this state with a lower bump, so this member "+
+			"cannot join them; to join them, restore it again with --bump-revision=%d", b.Highest-r.Revision))
 	default:
 		if o.Store.Bump = b.Amount; b.Shared {
 			r.Warnings = append(r.Warnings, fmt.Errorf("the last restore was of the same state, so this member gets the same revision and can join that cluster; "+
 				"to replace that cluster, restore with --bump-revision=%d", b.Amount+backup.BumpStep))
 		}
 	}
-	return nil
 }
 
 // recordBump notes the bumped revision in the backup. A read-only backup stays restorable, so a failure is a warning.

@@ -9,22 +9,22 @@ import (
 
 func bumpBy(billions int64) string { return fmt.Sprint("--bump-revision=", billions*defaultBump) }
 
-func TestRepeatedRestoreOfOneMemberRequiresTheBump(t *testing.T) {
+func TestRepeatedRestoreOfOneMemberNamesTheBump(t *testing.T) {
 	f := stoppedBackup(t)
 	bumpedBy := func(billions int64) string { return fmt.Sprint("bumped to ", f.stored+billions*defaultBump) }
 	for i, step := range []struct {
 		member      int
 		flags, want []string
-		refused     bool
 	}{
 		{member: 1, want: []string{bumpedBy(1)}},
 		{member: 2, want: []string{bumpedBy(1)}},
-		{member: 2, refused: true, want: []string{bumpBy(1), bumpBy(2)}},
-		{member: 1, refused: true, want: []string{bumpBy(1), bumpBy(2)}},
 		{member: 2, flags: []string{bumpBy(1)}, want: []string{bumpedBy(1), "watchers can miss changes", bumpBy(2)}},
 		{member: 3, want: []string{bumpedBy(1)}},
-		{member: 1, flags: []string{bumpBy(2)}, want: []string{bumpedBy(2)}},
-		// No other member has the last revision, so the restore is not refused.
+		{member: 2, want: []string{bumpedBy(2), "cannot join them; to join them, restore it again with " + bumpBy(1)}},
+		{member: 2, flags: []string{bumpBy(1)}, want: []string{bumpedBy(1)}},
+		// A playbook that is repeated on all members gives them one revision.
+		{member: 1, want: []string{bumpedBy(2)}},
+		{member: 3, want: []string{bumpedBy(2)}},
 		{member: 1, want: []string{bumpedBy(3), "warning: this restore used " + bumpBy(3)}},
 		// The last restored cluster may have served more than ten writes.
 		{member: 1, flags: []string{"--bump-revision=3000000010"}, want: []string{"watchers can miss changes", bumpBy(4)}},
@@ -34,7 +34,7 @@ func TestRepeatedRestoreOfOneMemberRequiresTheBump(t *testing.T) {
 			fmt.Sprint("--name=m", step.member), fmt.Sprint("--initial-advertise-peer-urls=http://127.0.0.1:", step.member)}
 		out, err := f.try(f.program, append(args, step.flags...)...)
 		for _, want := range step.want {
-			if (err != nil) != step.refused || !strings.Contains(out, want) {
+			if err != nil || !strings.Contains(out, want) {
 				t.Fatalf("step %d, %+v ended with %v:\n%s", i, step, err, out)
 			}
 		}

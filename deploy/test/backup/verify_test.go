@@ -3,9 +3,13 @@ package backup
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"net/http"
+	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
@@ -57,5 +61,25 @@ func TestVerifyFindsABaseThatNoStoreLoads(t *testing.T) {
 	left, err := os.ReadDir(temp)
 	if err != nil || len(left) > 0 {
 		t.Errorf("the temporary directory holds %v, %v", left, err)
+	}
+}
+
+// A process that dies of the signal would leave the plain text of its trial restore behind.
+func TestVerifyExitsByItselfAfterSIGTERM(t *testing.T) {
+	f := stoppedBackup(t)
+	f.checkVerifyFails("--temp-dir: ", "--temp-dir", filepath.Join(t.TempDir(), "missing"))
+	asked := make(chan struct{}, 100)
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		asked <- struct{}{}
+		<-r.Context().Done()
+	}))
+	defer silent.Close()
+	verify := exec.CommandContext(f.ctx, f.program, "backup", "verify", "--from=s3://backups?credentials=none&region=any&endpoint="+silent.URL)
+	f.must(verify.Start())
+	f.waitFor("a request", func() bool { return len(asked) > 0 })
+	f.must(verify.Process.Signal(syscall.SIGTERM))
+	err := verify.Wait()
+	if verify.ProcessState.ExitCode() != 1 {
+		t.Errorf("verify ended with %v", err)
 	}
 }
