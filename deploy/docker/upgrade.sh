@@ -57,6 +57,9 @@ fi
 
 # The new gateways serve before the old ones stop. They precede the members, which may replace the key that signs tokens.
 endpoints=(quartet)
+status || true # shows a wrong password before the first wait
+failed=$(containers "${prefix}gatewayd" --all --filter=status={created,exited,restarting}) # "up" would keep their old settings
+[[ ! $failed ]] || docker rm --force $failed
 old=$(containers "${prefix}gatewayd" --all)
 replicas=$(compose config | sed -n "/^  ${prefix}gatewayd:$/,/ replicas:/s/.* replicas://p" | tr -dc 0-9)
 up --no-recreate --scale "${prefix}gatewayd=$(($(wc -w <<<"$old") + replicas))" "${prefix}gatewayd"
@@ -68,5 +71,6 @@ if [[ $(containers "${prefix}backup" --all) ]]; then
   up "${prefix}backup"
   await 'the backup is healthy' ready $(containers "${prefix}backup" --all)
 fi
+status || true # shows the releases
 # Docker cannot pass a published port to another container without closing it.
 echo 'The cluster is upgraded. The balancer keeps its image until the next "up", which cuts its connections once.'

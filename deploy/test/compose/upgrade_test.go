@@ -79,13 +79,15 @@ func TestUpgradeCompact(t *testing.T) {
 }
 
 // TestUpgradeStopsAtUnhealthyMember gives the stores a flag with which they cannot start. Only one member may get it,
-// even if the command is repeated.
+// even if the command is repeated. A gateway that Docker could not start before must not block the command.
 func TestUpgradeStopsAtUnhealthyMember(t *testing.T) {
 	c := newReleased(t)
 	c.compose("up", "--detach")
 	c.updateClone()
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
 	override := filepath.Join(c.root, "docker-compose.override.yml")
+	c.write(override, "services: {gatewayd: {entrypoint: [/missing]}}")
+	c.shell("! " + c.blocks("Upgrade")[0])
 	c.write(override, "services: {stored-1: &broken {entrypoint: [/quartet, --broken=true]}, stored-2: *broken, stored-3: *broken}")
 	for range 2 {
 		out := c.shell("export WAIT_SECONDS=30; ! " + c.blocks("Upgrade")[0])
