@@ -118,7 +118,7 @@ type Hub struct {
 		// awaited is the index that stores must have before the log can go on; 0 when it
 		// does.
 		awaited uint64
-		own     *stream       // the own store's, also while it is not attached yet
+		own     *stream       // the latest stream of a local store, even before it is attached
 		ownLeft chan struct{} // closed and replaced when own ends
 	}
 }

@@ -30,7 +30,7 @@ type stream struct {
 }
 
 // Serve runs one Deliver call until the store leaves, the call's context ends or stop is closed.
-// The call of a local store also ends with the latest such call.
+// If local stores have several calls, the end of the latest call ends them all.
 func (h *Hub) Serve(g consensuspb.Consensus_DeliverServer, stop <-chan struct{}) (err error) {
 	first, err := g.Recv()
 	if err != nil {

@@ -179,8 +179,8 @@ func (c *chainWriter) maintain(ctx context.Context) {
 	}
 }
 
-// pollAuth schedules a base if the users or roles have changed. That base does not wait if this process sees auth
-// enabled for the first time, because a restore of the newest base might then admit everyone.
+// pollAuth schedules a base if the users or roles have changed. That base does not wait if auth is enabled and the
+// previous read, if any, found it disabled, because a restore of the newest base might then admit everyone.
 func (c *chainWriter) pollAuth(ctx context.Context) {
 	wasEnabled := c.authEnabled
 	auth, err := c.authHash(ctx)
@@ -197,7 +197,7 @@ func (c *chainWriter) pollAuth(ctx context.Context) {
 }
 
 // authPause returns how long a base for changed users must still wait. The pause after the newest base doubles with each
-// recent base that has other users than its predecessor. The bases' names hold these facts, so the pause outlasts a restart.
+// recent base that has other users than its predecessor. The bases' names hold these facts, so a restart keeps the count.
 func authPause(bases []baseFile, now time.Time) (pause time.Duration) {
 	for i, b := range bases[1:] {
 		if b.auth != bases[i].auth && now.Sub(b.time) < authPauseWindow {

@@ -38,7 +38,7 @@ func (o *Backup) ToDirs(ctx context.Context, newPlan func() (*backup.Plan, error
 		return err
 	})
 	if o.Member != "" && !o.BumpGiven && replaced == 0 && (o.Replace || o.Store.Bump > backup.BumpStep) {
-		result.Warnings = append(result.Warnings, fmt.Errorf("this restore used --bump-revision=%d; if the members differ, restore all with the highest", o.Store.Bump))
+		result.Warnings = append(result.Warnings, fmt.Errorf("this restore used --bump-revision=%d; all members of one cluster need the same bump", o.Store.Bump))
 	}
 	return result, err
 }
