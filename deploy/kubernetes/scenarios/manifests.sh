@@ -6,7 +6,8 @@ follow $page 'generic quartet-backup'
 # The test has one small node.
 kubectl patch statefulset quartet -p '{"spec": {"template": {"spec": {"affinity": null}}}}'
 kubectl set resources statefulset/quartet deployment/quartet-gateway --requests cpu=10m
-kubectl delete pods --all --now
+# The StatefulSet deletes pods too. If it comes first, kubectl would wait for the deletion of the pod's successor.
+kubectl delete pods --all --now --wait=false
 start_load --endpoints https://quartet.quartet.svc:2379 --cacert quartet-certs/ca.crt \
   --cert quartet-certs/user-root.crt --key quartet-certs/user-root.key
 settled 3 "from the plain manifests"
