@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
 )
 
@@ -29,6 +30,12 @@ const (
 	serverTLS = "--cert-file=$certs/server.crt --key-file=$certs/server.key --listen-client-urls=https://$client "
 	mutualTLS = serverTLS + "--trusted-ca-file=$certs/ca.crt "
 )
+
+// TestMain sets gRPC's logger before any test uses gRPC. A daemon's command would otherwise set it while a client dials.
+func TestMain(m *testing.M) {
+	daemon.SetDefaultLog(slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	m.Run()
+}
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -53,11 +60,11 @@ func eventually(t *testing.T, what string, holds func() bool) {
 }
 
 // run runs a daemon until the test ends.
-func run(t *testing.T, daemon func(context.Context) error) {
+func run(t *testing.T, serve func(context.Context) error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		err := daemon(ctx)
+		err := serve(ctx)
 		if ctx.Err() == nil {
 			t.Errorf("a daemon failed: %v", err)
 		}
