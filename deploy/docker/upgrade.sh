@@ -16,7 +16,7 @@ await() {
   local end=$((SECONDS + WAIT_SECONDS))
   echo "Waiting until $1."
   until "${@:2}"; do
-    ((SECONDS < end)) || fail "$(status)" "Gave up waiting until $1. Check Compose's logs, and repeat the command."
+    ((SECONDS < end)) || fail "$(status)" "Gave up waiting until $1. Check Compose's logs, start any stopped daemon, and repeat the command."
     sleep 1
   done
 }
@@ -42,6 +42,7 @@ roll() {
 }
 
 prefix=$(compose config --services | sed -n 's/^quartet-gatewayd$/quartet-/p') # of include.yml
+compose up --no-start "${prefix}certs" # "run" would start the old container, with its old host names
 compose run --rm -T "${prefix}check"
 project=$(docker inspect --format '{{index .Config.Labels "com.docker.compose.project"}}' $(compose ps --all --quiet "${prefix}certs") | sort -u)
 endpoints=("$prefix"member-{1,2,3})
@@ -52,6 +53,7 @@ if [[ $compact ]]; then
   # Members up to 0.6.0 are not on the network "peers", so a first round keeps the peer ports open on all networks.
   [[ $(docker inspect --format '{{.Config.Entrypoint}}' $compact) != *'[/quartet]'* ]] || QUARTET_PEER_BIND=0.0.0.0 roll member
   roll member
+  echo 'The compact members are upgraded.'
 fi
 [[ $(running quartet) ]] || exit 0
 

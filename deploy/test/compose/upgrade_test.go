@@ -2,6 +2,7 @@ package compose
 
 import (
 	"bufio"
+	"crypto/tls"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -26,7 +27,7 @@ var (
 )
 
 // TestUpgradeProtected upgrades a cluster with auth, TLS, three gateways and a backup. The cluster was restored, so
-// the upgrade also replaces its signing key.
+// the upgrade also replaces its signing key. The certificate must gain the new names of the Compose file and of .env.
 func TestUpgradeProtected(t *testing.T) {
 	c := newReleased(t)
 	c.set("QUARTET_GATEWAYS", "3")
@@ -36,11 +37,18 @@ func TestUpgradeProtected(t *testing.T) {
 	c.follow("etcdctl snapshot save backup.db\n" + c.blocks("Restore")[1])
 	c.waitHealthy("backup")
 	c.updateClone()
+	c.set("QUARTET_HOSTS", "db.example.com")
 	secure, err := transport.TLSInfo{TrustedCAFile: filepath.Join(c.dir, "ca.crt")}.ClientConfig()
 	c.must(err)
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}, TLS: secure, Username: "root", Password: "change-me"})
 	c.shell(c.blocks("Upgrade")[0])
 	finish()
+	for _, name := range []string{"member-2", "db.example.com"} {
+		dialer := tls.Dialer{Config: &tls.Config{RootCAs: secure.RootCAs, ServerName: name}}
+		conn, err := dialer.DialContext(c.ctx, "tcp", c.addr(balancerPort))
+		c.must(err)
+		c.must(conn.Close())
+	}
 	c.requireUpgraded("backup")
 	c.compose("exec", "-T", "backup", "quartet", "backup", "verify", "--from=/data/backups")
 	c.replaceBalancer(3)
