@@ -109,9 +109,6 @@ func (h *Checks) Cause(ctx context.Context) string {
 	return "; " + all[0].Subject + ": " + all[0].Detail
 }
 
-// ExpiredCertificate implements httpapi.Checker.
-func (h *Checks) ExpiredCertificate() string { return h.Overview.ExpiredCertificate() }
-
 // stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
 const stallCheckMax = time.Second
 

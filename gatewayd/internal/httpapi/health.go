@@ -30,8 +30,6 @@ type Checker interface {
 	Cause(context.Context) string
 	// WriteStall returns why writes do not complete, or "".
 	WriteStall(context.Context) string
-	// ExpiredCertificate returns a text if the certificate of the client port has expired, or "".
-	ExpiredCertificate() string
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
 	// not be a pending voter, and its store must reach the read index at. If at is zero, CaughtUp obtains a read index.
 	CaughtUp(ctx context.Context, at logid.ID) error
@@ -189,10 +187,6 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	}
 	if serializable {
 		return ""
-	}
-	expired := c.ExpiredCertificate()
-	if expired != "" && !slices.Contains(excluded, "EXPIRED") {
-		return "EXPIRED:" + expired
 	}
 	stall := c.WriteStall(ctx) // after the read, which may have waited for a new leader
 	if stall != "" && !slices.Contains(excluded, "NOWRITES") {

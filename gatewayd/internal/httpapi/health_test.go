@@ -17,9 +17,9 @@ import (
 
 // memberState is a Checker with fixed results.
 type memberState struct {
-	repairing      bool
-	read, behind   error
-	stall, expired string
+	repairing    bool
+	read, behind error
+	stall        string
 }
 
 func (s memberState) MustKeepRunning(context.Context) bool                      { return s.repairing }
@@ -29,7 +29,6 @@ func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) 
 func (memberState) LacksStores(context.Context) bool                            { return false }
 func (memberState) Cause(context.Context) string                                { return "" }
 func (s memberState) WriteStall(context.Context) string                         { return s.stall }
-func (s memberState) ExpiredCertificate() string                                { return s.expired }
 func (memberState) HasLeader() bool                                             { return true }
 func (memberState) HasLessor(context.Context) bool                              { return true }
 func (memberState) IsLearner() bool                                             { return false }
@@ -64,17 +63,15 @@ func TestMemberUnderRepairIsAliveButNotReady(t *testing.T) {
 	}
 }
 
-func TestStalledWritesAndAnExpiredCertificateFailOnlyHealth(t *testing.T) {
-	for reason, state := range map[string]memberState{"NOWRITES": {stall: "why"}, "EXPIRED": {expired: "why"}} {
-		routes := NewMetrics(Deps{Health: state, Metrics: http.NotFoundHandler()})
-		for path, want := range map[string]string{
-			"/health": reason + ":why", "/health?exclude=" + reason: `"true"`, "/health?serializable=true": `"true"`, "/readyz": "ok", "/livez": "ok",
-		} {
-			w := httptest.NewRecorder()
-			routes.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
-			if !strings.Contains(w.Body.String(), want) {
-				t.Errorf("%s returns %s, want %s", path, w.Body, want)
-			}
+func TestStalledWritesFailOnlyHealth(t *testing.T) {
+	routes := NewMetrics(Deps{Health: memberState{stall: "why"}, Metrics: http.NotFoundHandler()})
+	for path, want := range map[string]string{
+		"/health": "NOWRITES:why", "/health?exclude=NOWRITES": `"true"`, "/health?serializable=true": `"true"`, "/readyz": "ok", "/livez": "ok",
+	} {
+		w := httptest.NewRecorder()
+		routes.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s returns %s, want %s", path, w.Body, want)
 		}
 	}
 }
