@@ -41,7 +41,8 @@ func (in *instance) settleDisputes(ctx context.Context) {
 			logged = time.Now()
 			in.log.Error("this member and a peer have different committed entries, as after a rollback of disks; "+
 				"they refuse each other, and a member without a quorum gives up its log once the other side has one. "+
-				"If all members run and none leads, restart one with --force-new-cluster (consensusd: quartet member recover), and the others with their directories moved away",
+				"Only if all members run and reach each other, and quartet status with all their endpoints finds no quorum, stop them all. "+
+				"Start the one whose data you want with --force-new-cluster (consensusd: quartet member recover), and the others with their directories moved away",
 				"peer", peer, "peer-name", d.Peer.Name)
 		}
 	}

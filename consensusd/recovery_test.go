@@ -139,7 +139,7 @@ func TestCorruptLogStaysWithoutAQuorum(t *testing.T) {
 	lead.kill()
 	m.must(os.Truncate(m.segment(), 400))
 	m.start()
-	m.awaitReason("--force-new-cluster")
+	m.awaitReason("no leader responds")
 	if info, err := os.Stat(m.segment()); err != nil || info.Size() != 400 {
 		t.Fatalf("the corrupt segment has changed: %v, %v", info, err)
 	}

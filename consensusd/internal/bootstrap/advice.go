@@ -3,13 +3,15 @@ package bootstrap
 import (
 	"errors"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/heal"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // Messages for operators that replace the texts of errs.ErrLogLost and errs.ErrMemberRemoved.
 const (
 	lostLogText = "this member has lost its log and must not vote; keep its data directory, which may hold the only copy of the data. " +
-		"If the other members have a quorum, run quartet member replace. If this was the only member, "
+		"Check that its volume is mounted and that --data-dir is correct. " +
+		"If the log is gone and quartet status shows a quorum of the other members, run quartet member replace. If this was the only member, "
 	adviceOnLostLog = lostLogText + "quartet log repair continues from its store"
 	adviceOnNoLog   = lostLogText + "rename the file " + MarkerFile + " to " + MarkerFile + ".old, start the member once, and then run quartet log repair"
 	adviceOnRemoval = "this member was removed from the cluster and cannot rejoin with this data directory; " +
@@ -18,8 +20,8 @@ const (
 )
 
 // ErrForceLost refuses a forced recovery on a log with which the member could not start.
-var ErrForceLost error = advice{errs.ErrLogLost, "this member's log has lost entries. Force a new cluster on another member, " +
-	"or run quartet log repair, which continues from this member's store"}
+var ErrForceLost error = advice{errs.ErrLogLost, "this member's log has lost entries. " + heal.NoQuorumProof +
+	", force a new cluster on another member, or run quartet log repair, which continues from this member's store"}
 
 // WithAdvice replaces the text of an error that permanently excludes this member from the cluster with
 // instructions for the operator. It returns other errors unchanged.

@@ -133,11 +133,15 @@ type Decision struct {
 	Reason string
 }
 
+// NoQuorumProof begins each piece of advice that makes a new cluster of one member. Beside a quorum that serves, such a
+// step would split the cluster.
+const NoQuorumProof = "Only if quartet status with the endpoints of all members finds no quorum, and no other member can return with its data"
+
 // Decide maps the evidence to an action.
 func Decide(e *Evidence) Decision {
 	if e.Fault == SecondCluster {
 		return wait("the first cluster still has its data, and this member has kept its files. Stop this member, move its data directory away, " +
-			"and start it with a list of all members. To continue with the second cluster instead, stop the first one and use --force-new-cluster (consensusd: quartet member recover)")
+			"and start it with a list of all members. To continue with the second cluster instead, stop all members of the first one, keep their directories, and use --force-new-cluster (consensusd: quartet member recover)")
 	}
 	var leader, newest, survivor, foreign Peer
 	for _, p := range e.Peers {
@@ -158,7 +162,7 @@ func Decide(e *Evidence) Decision {
 			continue
 		}
 		if l := leader.Status; l != nil && (l.ClusterId != p.Status.ClusterId || logid.HistoryOf(l).Differs(logid.HistoryOf(p.Status))) {
-			return wait("the peers %q and %q lead different histories; stop the one that has the wrong data", leader.Member.Name, p.Member.Name)
+			return wait("the peers %q and %q lead different histories; stop the one that has the wrong data, and keep its directory", leader.Member.Name, p.Member.Name)
 		}
 		if p.Status.Term > leader.Status.GetTerm() {
 			leader = p
@@ -170,9 +174,13 @@ func Decide(e *Evidence) Decision {
 		return Decision{Action: Exit}
 	case leader.Status != nil:
 		return decideJoin(e, leader)
+	case survivor.Status != nil && e.quorumLacksLogs(survivor.Status):
+		return wait("the peer %q has the cluster's data, but no leader responds, and too many voters have no usable Raft log. "+
+			start+". "+NoQuorumProof+", stop all members, copy their directories, "+
+			"and start the member with the longest log (quartet log inspect) once with --force-new-cluster (consensusd: quartet member recover)", survivor.Member.Name)
 	case survivor.Status != nil:
-		return wait("the peer %q has the cluster's data, but no leader responds. "+start+". If most members have lost their data, "+
-			"restart the member with the longest log (quartet log inspect) once with --force-new-cluster (consensusd: quartet member recover)", survivor.Member.Name)
+		return wait("the peer %q has the cluster's data, but no leader responds. "+start+
+			`. If they are permanently gone, follow "Recover from a lost quorum" in deploy/docs/troubleshooting.md`, survivor.Member.Name)
 	case newest.Status != nil:
 		return wait("no leader responds, and no peer that responds has a complete copy of the data. " + start)
 	case foreign.Status != nil:
@@ -183,6 +191,23 @@ func Decide(e *Evidence) Decision {
 		return wait("no peer with a Raft log responds, and a removed member can only join a running cluster; start the other members")
 	}
 	return decideForm(e)
+}
+
+// quorumLacksLogs reports whether the voters of st that may still have a log are too few for a quorum. A peer that
+// does not respond may have one.
+func (e *Evidence) quorumLacksLogs(st *consensuspb.Status) bool {
+	var voters, lacking int
+	for _, m := range st.Members {
+		if m.Learner {
+			continue
+		}
+		voters++
+		waits := func(p Peer) bool { return p.Inquiry != nil && membership.ShareURL(p.Member, m) }
+		if membership.ShareURL(e.Self, m) || slices.ContainsFunc(e.Peers, waits) {
+			lacking++
+		}
+	}
+	return lacking > 0 && voters-lacking <= voters/2
 }
 
 // belongsTo reports whether st describes this member's cluster. The cluster's token is that of most of its members,
@@ -264,8 +289,8 @@ const joinOnlyFlags = "--initial-cluster-state=existing (consensusd: --join)"
 func decideForm(e *Evidence) Decision {
 	switch {
 	case e.Content() == consensuspb.InquireResponse_DATA:
-		return wait("no peer with a Raft log responds, and this member's files may be the only copy of the data. If no other member will return, " +
-			"stop this member: quartet log repair continues from a damaged log and the store, and quartet store snapshot saves a store without a log")
+		return wait("no peer with a Raft log responds, and this member's files may be the only copy of the data. Start the other members, and check the network. " +
+			NoQuorumProof + ", stop this member: quartet log repair continues from a damaged log and the store, and quartet store snapshot saves a store without a log")
 	case e.JoinOnly:
 		return wait("no peer with a Raft log responds, and " + joinOnlyFlags + " forbids a new cluster; start the other members")
 	case e.Store == nil:

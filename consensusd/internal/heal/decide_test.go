@@ -87,6 +87,7 @@ func TestDecide(t *testing.T) {
 		"alone":                    {[]edit{alone}, Form, ""},
 		"alone, just started":      {[]edit{alone, early}, Wait, "not listed"},
 		"alone and corrupt":        {[]edit{alone, fault(Corrupt)}, Wait, "log repair"},
+		"a silent peer may lead":   {[]edit{follower, down}, Wait, "permanently gone"},
 		"no quorum":                {[]edit{status(0, consensuspb.Status_FOLLOWER, history)}, Wait, "--force-new-cluster"},
 
 		"first with a backup":       {[]edit{backup, content(1, consensuspb.InquireResponse_BACKUP)}, Restore, ""},

@@ -151,6 +151,6 @@ func (im *importer) logWait(self *importpb.Ballot, seen ballots, failures []stri
 		return
 	}
 	im.log.Warn("waiting for more members to start Quartet on their etcd data; Quartet and etcd cannot form one cluster, "+
-		"so stop etcd on all members. If the others are permanently lost, start this member once with --force-new-cluster",
+		"so stop etcd on all members. Only if you have checked on their machines that the others are permanently lost, start this member once with --force-new-cluster",
 		"unreachable", failures)
 }
