@@ -80,7 +80,7 @@ type Cluster struct {
 	Members         []*Member              `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
 	Gateways        []*Gateway             `protobuf:"bytes,8,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	Alarms          []string               `protobuf:"bytes,9,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	// Advice says what an operator must do if the cluster has no quorum.
+	// Advice says what an operator must do if this gateway reaches no quorum.
 	Advice string `protobuf:"bytes,10,opt,name=advice,proto3" json:"advice,omitempty"`
 	// Collected is the Unix time of this summary on the gateway's clock.
 	Collected int64     `protobuf:"varint,11,opt,name=collected,proto3" json:"collected,omitempty"`
@@ -88,7 +88,10 @@ type Cluster struct {
 	// Certificates_expire is the Unix time at which the first certificate in use expires; 0 if no daemon reports one.
 	CertificatesExpire int64 `protobuf:"varint,13,opt,name=certificates_expire,json=certificatesExpire,proto3" json:"certificates_expire,omitempty"`
 	// Findings is sorted by severity, the worst first. Releases up to 0.6.0 send none.
-	Findings      []*Finding `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*Finding `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Epoch and history identify the history that the gateway follows. Each is 0 if it is unknown, and in releases up to 0.7.0.
+	Epoch         uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	History       uint64 `protobuf:"fixed64,16,opt,name=history,proto3" json:"history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -219,6 +222,20 @@ func (x *Cluster) GetFindings() []*Finding {
 		return x.Findings
 	}
 	return nil
+}
+
+func (x *Cluster) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Cluster) GetHistory() uint64 {
+	if x != nil {
+		return x.History
+	}
+	return 0
 }
 
 // Finding is one fact about the cluster's health.
@@ -412,7 +429,9 @@ type Member struct {
 	// Running_repair describes the repair or state transfer in progress.
 	RunningRepair string `protobuf:"bytes,25,opt,name=running_repair,json=runningRepair,proto3" json:"running_repair,omitempty"`
 	// Warning describes a risk in the configuration of a member that works.
-	Warning       string `protobuf:"bytes,26,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,26,opt,name=warning,proto3" json:"warning,omitempty"`
+	// Remedy is the next step for the trouble. Releases up to 0.7.0 send none.
+	Remedy        string `protobuf:"bytes,27,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -629,6 +648,13 @@ func (x *Member) GetWarning() string {
 	return ""
 }
 
+func (x *Member) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -734,7 +760,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
 	"GetRequest\x12\x1f\n" +
 	"\vallow_stale\x18\x01 \x01(\bR\n" +
-	"allowStale\"\xfd\x03\n" +
+	"allowStale\"\xad\x04\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -750,7 +776,9 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\tcollected\x18\v \x01(\x03R\tcollected\x124\n" +
 	"\aoutages\x18\f \x03(\v2\x1a.quartet.gateway.v1.OutageR\aoutages\x12/\n" +
 	"\x13certificates_expire\x18\r \x01(\x03R\x12certificatesExpire\x127\n" +
-	"\bfindings\x18\x0e \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\"\x83\x01\n" +
+	"\bfindings\x18\x0e \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x14\n" +
+	"\x05epoch\x18\x0f \x01(\x04R\x05epoch\x12\x18\n" +
+	"\ahistory\x18\x10 \x01(\x06R\ahistory\"\x83\x01\n" +
 	"\aFinding\x12\x1a\n" +
 	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -760,7 +788,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06Outage\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xcb\x05\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xe3\x05\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -792,7 +820,8 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\fraft_running\x18\x17 \x01(\bR\vraftRunning\x12\x1b\n" +
 	"\tlast_seen\x18\x18 \x01(\x03R\blastSeen\x12%\n" +
 	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\x12\x18\n" +
-	"\awarning\x18\x1a \x01(\tR\awarning\"\xe9\x01\n" +
+	"\awarning\x18\x1a \x01(\tR\awarning\x12\x16\n" +
+	"\x06remedy\x18\x1b \x01(\tR\x06remedy\"\xe9\x01\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +

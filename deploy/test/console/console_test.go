@@ -137,7 +137,7 @@ func loseMembers(p *page, cluster *harness.Cluster) {
 
 	p.must(nil, cluster.Pause("m2"))
 	p.do(chromedp.Reload())
-	p.sees("#health", "^No quorum: 1 of 3 members.*linearizable reads fail Remedy: Only 1 of 3 voters")
+	p.sees("#health", "^No quorum at this gateway: 1 of 3 members.*linearizable reads fail Remedy: This gateway reaches only 1 of 3 voters")
 	p.look("no-quorum")
 	p.open("#/keys?prefix=/shop/&key=/shop/banner")
 	p.sees("#browser", "config.json.*Open until six")

@@ -3,6 +3,7 @@ package daemons
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -37,6 +38,30 @@ func TestFailingGatewayNamesTheCause(t *testing.T) {
 				t.Errorf("without %s, /health passes or the findings are %q, want %q first", calls, got, want)
 			}
 			g.calls.unblock()
+		}
+	})
+}
+
+func TestCutOffGatewayClaimsNothingAboutTheOthers(t *testing.T) {
+	inBubble(t, 2, func(t *testing.T, c *testCluster) {
+		g, other := c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1"))
+		later := func() *gatewaypb.Cluster {
+			time.Sleep(20 * time.Second)
+			summary, err := gatewaypb.NewOverviewClient(g.conn(t)).Get(testContext(t), &gatewaypb.GetRequest{})
+			check(t, err)
+			return summary
+		}
+		c.moveLeader(t, 0)
+		g.calls.block(address(1), errBlocked)
+		other.calls.block("/", errBlocked)
+		summary := later()
+		if summary.Advice != "" || len(summary.Outages) != 1 {
+			t.Errorf("while reads work, the overview is %v", summary)
+		}
+		c.calls.block("/quartet.peer.", errBlocked)
+		summary = later()
+		if !strings.Contains(summary.Advice, "may be serving") || len(summary.Outages) > 0 || strings.Contains(summary.String(), "quartet member") {
+			t.Errorf("without a quorum, the overview is %v", summary)
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
@@ -29,6 +30,9 @@ func (all findings) sorted() findings {
 	return all
 }
 
+// orCompact ends a remedy for a lack of space. It comes last, because a compaction discards old revisions.
+const orCompact = "; or, if `quartet usage` shows history that no client needs, compact it"
+
 var outageRemedies = map[string]string{
 	"gatewayd": "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes",
 	"leased":   "start a leased process; if one runs, check its log, and that the gateways and the other lessors reach it at the member's lease address",
@@ -39,8 +43,11 @@ var outageRemedies = map[string]string{
 func Judge(c *gatewaypb.Cluster) []*gatewaypb.Finding {
 	var all findings
 	for _, alarm := range c.Alarms {
-		all.add("page", "alarm", "alarm", alarm, "NOSPACE: compact the history, raise the quota or free disk space, and the alarm clears automatically. "+
-			"CORRUPT: keep the member's data directory; `quartet status` shows the repair, or what it waits for")
+		remedy := "keep the member's data directory; `quartet status` shows the repair, or what it waits for"
+		if strings.HasPrefix(alarm, "NOSPACE") {
+			remedy = "raise the quota or free disk space, whichever is exhausted" + orCompact + "; the alarm then clears by itself"
+		}
+		all.add("page", "alarm", "alarm", alarm, remedy)
 	}
 	for _, o := range c.Outages {
 		severity := "ticket"
@@ -63,34 +70,35 @@ func Judge(c *gatewaypb.Cluster) []*gatewaypb.Finding {
 	return all.sorted()
 }
 
+// addMember reports the trouble of a member, or else what the leader says about it, and its warning.
 func (all *findings) addMember(m *gatewaypb.Member) {
 	name := cmp.Or(m.Name, m.Id)
 	switch {
+	case m.Trouble == otherHistory:
+		all.add("page", "history", "member "+name, m.Trouble, m.Remedy)
 	case m.Trouble != "":
-		all.add("ticket", "member", "member "+name, m.Trouble,
-			"check the member's log output, disks and network, and restart any stopped daemon; if its Raft log is lost, run `quartet member replace`")
+		all.add("ticket", "member", "member "+name, m.Trouble, cmp.Or(m.Remedy, "read the member's log, and start any stopped daemon with its data"))
 	case m.Role == "joining":
-		all.add("ticket", "joining", "member "+name, "does not vote yet: "+cmp.Or(m.Waits, "its promotion is pending"), "start the member and let it catch up, or remove it")
+		all.add("ticket", "joining", "member "+name, "does not vote yet: "+cmp.Or(m.Waits, "its promotion is pending"), "start the member, and let it catch up; remove it only if it was added by mistake")
 	case m.Role != "learner":
-		all.add("ticket", "network", "network to "+name, m.Waits, "allow connections between the members' peer URLs in both directions; "+
-			"if the member has a different history, keep its directory, and restore it like the others or replace it")
+		all.add("ticket", "network", "network to "+name, m.Waits, "allow connections between the members' peer URLs in both directions")
 	}
 	all.add("warning", "configuration", "configuration of "+name, m.Warning, "")
 }
 
 // addFailedReads names the cause of a failed linearizable read. /health shows the detail to anybody.
 func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
-	const effect = ", so writes and linearizable reads fail"
+	const effect = ", so its writes and linearizable reads fail"
 	leads := func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.RaftRunning }
 	switch {
 	case !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetRaftRunning):
 		all.add("page", "quorum", "quorum", "this gateway reaches no consensusd with a Raft log"+effect, "start the members, or check the gateway's network")
 	case c.Advice != "":
-		all.add("page", "quorum", "quorum", "no quorum of the voters responds"+effect, c.Advice)
+		all.add("page", "quorum", "quorum", "this gateway reaches no quorum of the voters"+effect, c.Advice)
 	case !slices.ContainsFunc(c.Members, leads):
-		all.add("page", "leader", "leader", "no leader responds"+effect, "check the network between the members, and the disks of their Raft logs")
+		all.add("page", "leader", "leader", "this gateway reaches no leader"+effect, "check the network between the members, and the disks of their Raft logs")
 	case !slices.ContainsFunc(daemons, func(a answers) bool { return serves(a.kept) }):
-		all.add("page", "stores", "stores", "no store serves"+effect, "start the stores, and follow the findings about the members")
+		all.add("page", "stores", "stores", "this gateway reaches no store that serves"+effect, "follow the findings about the members, and check the gateway's network")
 	default:
 		all.add("page", "reads", "reads", fmt.Sprintf("the leader has not confirmed a read, or no store has caught up with it, within %v", askMax),
 			"check the disks and the load of the members, and the network between the daemons")
@@ -113,10 +121,10 @@ func (all *findings) addSpace(m *gatewaypb.Member, a answers) {
 	all.add("page", "writes", "writes", a.ordered.GetWriteStall(), remedy)
 	all.add("ticket", "log", "Raft log of "+m.Name, a.ordered.GetLogShortage(), remedy)
 	if a.kept.GetDiskLow() {
-		all.add("ticket", "disk", "disk of "+m.Name, "is nearly full, and all writes stop at --disk-reserve-bytes", "compact the history, or free space on the store's disk")
+		all.add("ticket", "disk", "disk of "+m.Name, "is nearly full, and all writes stop at --disk-reserve-bytes", "enlarge the store's disk, or move other files off it"+orCompact)
 	}
 	quota := a.kept.GetQuotaBytes()
 	if quota > 0 && m.DataBytes > quota-quota/10 {
-		all.add("ticket", "quota", "quota of "+m.Name, fmt.Sprintf("%d%% is in use", m.DataBytes*100/quota), "compact the history, delete keys, or raise the quota")
+		all.add("ticket", "quota", "quota of "+m.Name, fmt.Sprintf("%d%% is in use", m.DataBytes*100/quota), "raise --quota-backend-bytes"+orCompact)
 	}
 }

@@ -82,6 +82,8 @@ type answers struct {
 	lent    *leasepb.Status
 	// inquiry is set if the consensusd runs without a usable log.
 	inquiry *consensuspb.InquireResponse
+	// foreign is true if the consensusd belongs to another history or cluster. The other fields are then unset.
+	foreign bool
 	// ejected is true if the store responds, but the gateway has avoided it for askMax.
 	ejected bool
 }
@@ -98,11 +100,13 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		asked.Go(func() {
 			if c, err := s.Directory.Consensus(m.Id); err == nil {
 				st, _ := c.GetStatus(ctx, &consensuspb.GetStatusRequest{WithCertificates: true})
-				// A member that was added with a wrong address may belong to another cluster.
-				if st.GetClusterId() == view.ClusterID && st.GetMemberId() == m.Id {
-					all[i].ordered = st
-				} else if st == nil {
+				switch {
+				case st == nil:
 					all[i].inquiry, _ = s.Directory.Inquire(ctx, m.Id)
+				case isForeign(view, m, st):
+					all[i].foreign = true
+				case st.MemberId == m.Id:
+					all[i].ordered = st
 				}
 			}
 		})
@@ -123,10 +127,19 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	asked.Go(func() { lessorErr = s.AwaitLessor(ctx) })
 	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
+	for i, a := range all {
+		if a.foreign { // the figures of its store and its lessor describe other data
+			all[i] = answers{foreign: true}
+		}
+	}
 	summary := summarize(view, all)
 	summary.Outages = outagesOf(reports.States)
 	var found findings
 	if readErr != nil {
+		summary.Advice = advice(view, all)
+		if summary.Advice != "" {
+			summary.Outages = nil // the other gateways may report to the stores that this one does not reach
+		}
 		found.addFailedReads(summary, all)
 	} else if lessorErr != nil {
 		detail := "is missing, keeps changing or cannot write, so keep-alives may fail, and leases and locks no longer expire"
@@ -155,6 +168,13 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	return summary
 }
 
+// isForeign reports whether the status at the address of m belongs to another cluster or history than the view.
+// A restored log has no history ID until it has a leader, but the member's row still has the number of the old log.
+func isForeign(view cluster.View, m cluster.Member, st *consensuspb.Status) bool {
+	otherLog := st.MemberId == m.Id && m.Log != 0 && st.Log != m.Log
+	return otherLog || st.ClusterId != view.ClusterID || logid.HistoryOf(st).Differs(logid.History{Epoch: view.Epoch, ID: view.HistoryID})
+}
+
 func serves(store *storepb.Status) bool { return store != nil && !store.Filling && store.Fenced == "" }
 
 // staysEjected reports whether a store is ejected until ctx ends. A healthy store under load is ejected for moments.
@@ -165,8 +185,9 @@ func (s *Server) staysEjected(ctx context.Context, member uint64) bool {
 	return s.Directory.View().StoreEjected(member)
 }
 
+// summarize returns the figures of the cluster and the state of each member. all has the responses of view.Members.
 func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
-	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Advice: advice(view, all), Collected: time.Now().Unix()}
+	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Epoch: uint64(view.Epoch), History: view.HistoryID, Collected: time.Now().Unix()}
 	var commit uint64
 	var waits map[uint64]string
 	for _, a := range all {
@@ -225,14 +246,16 @@ func withoutPasswords(urls []string) (shown []string) {
 	return shown
 }
 
+// member returns what the daemons of one member report.
 func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
+	problem, remedy := trouble(m, a)
 	return &gatewaypb.Member{
 		Id: hex(m.Id), Name: m.Name, PeerUrls: withoutPasswords(m.PeerUrls), Release: m.Release,
 		Term: a.ordered.GetTerm(), Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
-		Lessor: a.lent.GetPrimary(), Trouble: trouble(m, a), Repairs: repairs(m, a.kept),
+		Lessor: a.lent.GetPrimary(), Trouble: problem, Remedy: remedy, Repairs: repairs(m, a.kept),
 		RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept), Warning: warning(a.ordered),
 	}
 }
@@ -247,55 +270,6 @@ func role(m *consensuspb.Member, leader uint64) string {
 		return "leader"
 	default:
 		return "follower"
-	}
-}
-
-// trouble describes the worst problem of a member that has started. It names each daemon that does not respond,
-// unless none responds or the store has a problem of its own.
-func trouble(m *consensuspb.Member, a answers) string {
-	switch {
-	case a.inquiry.GetWaits() != "":
-		return "consensusd is waiting: " + keytext.HidePasswords(oneLine(a.inquiry.Waits))
-	case m.Log == 0:
-		return ""
-	case a.ordered == nil && a.kept == nil && a.lent == nil:
-		return "not responding"
-	case a.ordered == nil && a.kept == nil:
-		return "consensusd and stored are not responding"
-	case a.ordered == nil && a.lent == nil:
-		return "consensusd and leased are not responding"
-	case a.ordered == nil:
-		return "consensusd is not responding"
-	case a.kept == nil && a.lent == nil:
-		return "stored and leased are not responding"
-	case a.kept == nil:
-		return "stored is not responding"
-	case a.kept.Fenced != "":
-		return oneLine("fenced: " + a.kept.Fenced + "; " + cmp.Or(a.kept.Transfer, a.kept.Activity, a.kept.Waiting, "starting the repair"))
-	case a.kept.Waiting != "":
-		return "store is waiting: " + oneLine(a.kept.Waiting)
-	case a.kept.Transfer != "":
-		return "store is receiving a state transfer: " + a.kept.Transfer
-	case a.kept.Activity != "":
-		return "store is " + a.kept.Activity
-	case a.kept.Filling:
-		return "store is receiving a state transfer"
-	case a.lent == nil:
-		return "leased is not responding"
-	case time.Duration(a.ordered.SlowestWrite) > logWriteMax:
-		return "the disk of the Raft log is stalled"
-	case a.ordered.StoreMissing:
-		return "stored does not follow the member's consensusd; check its --member-consensus"
-	case a.ordered.Leader == 0: // that explains the remaining states
-		return ""
-	case a.lent.Leaderless:
-		return "leased does not reach the leader; check its --consensus"
-	case a.lent.StoreLost:
-		return "leased does not reach the member's store; check its --consensus and --store"
-	case a.ejected:
-		return "store is behind the log"
-	default:
-		return ""
 	}
 }
 

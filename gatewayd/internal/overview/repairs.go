@@ -3,7 +3,6 @@ package overview
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -11,8 +10,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/consensus"
 )
 
 // repairs describes the finished repairs of a member. store is nil if the store does not respond.
@@ -62,34 +59,6 @@ func addWarning(m *gatewaypb.Member, text string) {
 		m.Warning += "; it also "
 	}
 	m.Warning += text
-}
-
-// advice says what to do if the voters that respond with a Raft log are not a quorum.
-func advice(view cluster.View, all []answers) string {
-	voters, running := 0, 0
-	var complete []string
-	for i, m := range view.Members {
-		if consensus.Complete(all[i].ordered) && serves(all[i].kept) {
-			complete = append(complete, oneLine(m.Name))
-		}
-		if m.Learner || m.PendingVoter {
-			continue
-		}
-		if voters++; all[i].ordered != nil {
-			running++
-		}
-	}
-	if running > voters/2 || running == 0 {
-		return ""
-	}
-	text := fmt.Sprintf("Only %d of %d voters respond with a Raft log, which is no quorum. Start the others with their data, and check the network. ", running, voters)
-	if len(complete) == 0 {
-		return text + "No member that responds has a complete copy of the data, so --force-new-cluster would not help. " +
-			"If none returns, restore a backup or run quartet store salvage."
-	}
-	slices.Sort(complete)
-	return text + fmt.Sprintf("If their data is permanently lost, stop the member with the newest complete data (%s), copy its directory, and run "+
-		"quartet member recover --force-new-cluster on it. Writes that this member has not received are then lost.", strings.Join(complete, " or "))
 }
 
 // oneLine replaces the control characters in the text of an error, which could break a table or drive a terminal.

@@ -18,7 +18,6 @@ func TestSummaryExplainsRepairs(t *testing.T) {
 	wiped := answers{inquiry: &consensuspb.InquireResponse{Waits: "no leader"}}
 	c := summarize(view, []answers{running, wiped, wiped})
 	for _, text := range []struct{ got, want string }{
-		{c.Advice, "--force-new-cluster"},
 		{c.Members[0].Trouble, "fenced: bad block; copying"},
 		{c.Members[0].RunningRepair, "state transfer: copying"},
 		{c.Members[1].Trouble, "consensusd is waiting: no leader"},
@@ -28,14 +27,9 @@ func TestSummaryExplainsRepairs(t *testing.T) {
 			t.Errorf("%q lacks %q", text.got, text.want)
 		}
 	}
-	view.Members[0].Name, view.Members[1].Name, view.Members[1].PendingVoter = "whole", "copying", true
-	whole := answers{ordered: &consensuspb.Status{Unlisted: []string{"m4"}}, kept: &storepb.Status{}}
-	copying := answers{ordered: &consensuspb.Status{First: 9}, kept: &storepb.Status{}}
-	if c := summarize(view, []answers{whole, copying, wiped}); !strings.Contains(c.Advice, "(whole)") || !strings.Contains(c.Members[0].Warning, "m4") {
-		t.Errorf("the advice is %q, and the warning %q", c.Advice, c.Members[0].Warning)
-	}
-	view.Members[1].PendingVoter = false
-	if advice := summarize(view, []answers{running, running, wiped}).Advice; advice != "" {
-		t.Errorf("a cluster with a quorum gets the advice %q", advice)
+	outdated := answers{ordered: &consensuspb.Status{Unlisted: []string{"m4"}}}
+	warning := summarize(view, []answers{outdated, wiped, wiped}).Members[0].Warning
+	if !strings.Contains(warning, "m4") {
+		t.Errorf("the warning is %q", warning)
 	}
 }

@@ -9,7 +9,7 @@ export const trouble = m => m.trouble || isVoter(m) && m.waits
 
 // levels has the style of each severity of a finding, and titles the headline for each kind with the severity "page".
 export const levels = { page: 'bad', ticket: 'warn', warning: 'warn', info: 'good' }
-const titles = { quorum: 'No quorum', leader: 'No leader', stores: 'No store', writes: 'Writes fail', alarm: 'Alarm', outage: 'Locks no longer expire' }
+const titles = { quorum: 'No quorum at this gateway', leader: 'No leader at this gateway', history: 'Two histories', stores: 'No store', writes: 'Writes fail', alarm: 'Alarm', outage: 'Locks no longer expire' }
 
 // health returns a level (good, warn or bad), a title, the count of running voters, and what that count means.
 export function health(cluster) {
