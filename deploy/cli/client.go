@@ -24,7 +24,6 @@ const askMax = 10 * time.Second
 
 // clientFlags are how a tool reaches a cluster. They are named as etcdctl's.
 type clientFlags struct {
-	used      clientv3.Config // by connect
 	endpoints []string
 	tls       transport.TLSInfo
 	user      string
@@ -113,11 +112,15 @@ func (f *clientFlags) connect() (*clientv3.Client, error) {
 	if err := checkWaiting(c); err != nil {
 		return nil, err
 	}
-	c.DialOptions = append(c.DialOptions, grpc.WithChainUnaryInterceptor(keepConnectionError))
-	f.used = c
-	client, err := clientv3.New(c)
+	client, err := newClient(c)
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), explainOutage(c, err))
 	}
 	return client, nil
+}
+
+// newClient is clientv3.New for a client whose errors keep the cause of a failed connection.
+func newClient(c clientv3.Config) (*clientv3.Client, error) {
+	c.DialOptions = append(slices.Clip(c.DialOptions), grpc.WithChainUnaryInterceptor(keepConnectionError))
+	return clientv3.New(c)
 }

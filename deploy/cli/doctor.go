@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -23,7 +24,7 @@ type finding struct {
 	Result string `json:"result"`
 	// Warning marks a risk that does not fail the check.
 	Warning bool `json:"warning,omitempty"`
-	// Remedy is what to do. With nothing wrong it is advice.
+	// Remedy is what to do about a failure or a warning.
 	Remedy string `json:"remedy,omitempty"`
 }
 
@@ -46,8 +47,8 @@ limit on open files. Then checks the cluster: the reachability, latency, clock a
 endpoint, the health and placement of the members, the gateways and their settings, NATS, the
 certificates and the alarms. Each problem comes with a remedy.
 
-Run it on every machine of the cluster, with the endpoints of all gateways. The exit status is 1 if
-any check fails.`,
+Run it on every machine of the cluster, with the endpoints of all members and gateways. The exit
+status is 1 if any check fails.`,
 		SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
@@ -81,29 +82,28 @@ any check fails.`,
 	return acceptEndpoints(cmd)
 }
 
-func checkCluster(ctx context.Context, flags *clientFlags) []finding {
-	config, err := flags.config()
+// checkCluster checks each endpoint, and then the cluster as the survey of all endpoints describes it.
+func checkCluster(ctx context.Context, flags *clientFlags) (all []finding) {
+	endpoints, err := newSurvey(flags)
 	if err != nil {
 		return []finding{{Check: "flags", Wrong: true, Result: err.Error(), Remedy: "correct the flags"}}
 	}
-	client, err := flags.connect()
-	if err != nil {
-		return []finding{{Check: "cluster", Wrong: true, Result: err.Error(), Remedy: "check --endpoints and --user, and start the daemons that are down"}}
-	}
-	defer client.Close()
-	all, answers := endpoints{client, config.TLS}.check(ctx)
-	if !answers {
-		return all
-	}
-	now, err := askStatus(ctx, client)
-	if !slices.ContainsFunc(now.GetFindings(), func(f *gatewaypb.Finding) bool { return f.Severity == "page" }) {
-		unhealthy := askHealth(config) // the findings come from only one of the endpoints
-		if unhealthy != nil {
-			all = append(all, finding{Check: "health", Wrong: true, Result: unhealthy.Error(), Remedy: "fix the named cause, or run `quartet status` with only that endpoint"})
+	defer endpoints.close()
+	now, err := endpoints.ask(ctx)
+	responds := false
+	for _, e := range endpoints {
+		if slices.ContainsFunc(now.GetFindings(), func(f *gatewaypb.Finding) bool { return f.Subject == e.subject() }) {
+			continue
 		}
+		found, ok := e.check(ctx)
+		all = append(all, found...)
+		responds = responds || ok
+	}
+	if err != nil && responds {
+		all = append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "resolve any failure above; if auth is enabled, authenticate as a user with the root role"})
 	}
 	if err != nil {
-		return append(all, finding{Check: "members", Wrong: true, Result: err.Error(), Remedy: "resolve any failure above; if auth is enabled, authenticate as a user with the root role"})
+		return all
 	}
 	all = append(all, judgeCluster(now)...)
 	if now.CertificatesExpire != 0 {
@@ -117,7 +117,7 @@ func checkCluster(ctx context.Context, flags *clientFlags) []finding {
 func writeFindings(to io.Writer, findings []finding, format string) error {
 	for i, f := range findings {
 		findings[i].Check = keytext.HidePasswords(f.Check)
-		findings[i].Result = keytext.HidePasswords(f.Result)
+		findings[i].Result = keytext.HidePasswords(strings.ReplaceAll(f.Result, "\n", "; "))
 		findings[i].Remedy = keytext.HidePasswords(f.Remedy)
 	}
 	if format == "json" {

@@ -41,39 +41,32 @@ func answering(ctx context.Context, client *clientv3.Client) (string, error) {
 	return "", failed
 }
 
-// endpoints are asked one by one.
-type endpoints struct {
-	*clientv3.Client
-	tls *tls.Config
-}
+// remedyEndpoint is the next step for an endpoint that returns no overview.
+const remedyEndpoint = "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"
 
-// check asks each, and tells whether any answers.
-func (e endpoints) check(ctx context.Context) (all []finding, answers bool) {
-	for _, endpoint := range e.Endpoints() {
-		f, ok := e.checkOne(ctx, endpoint)
-		all, answers = append(all, f...), answers || ok
+// check checks the latency, the version and the clock of an endpoint that has been asked. It also reports whether the
+// endpoint responds at all.
+func (e *surveyed) check(ctx context.Context) ([]finding, bool) {
+	answer, endpoint := finding{Check: e.subject()}, e.endpoint
+	if !e.connected() {
+		answer.Result = e.err.Error()
+		return []finding{answer.or(true, remedyEndpoint)}, false
 	}
-	return all, answers
-}
-
-// checkOne also reports whether the endpoint responds at all. Its overview may then explain a failed check.
-func (e endpoints) checkOne(ctx context.Context, endpoint string) ([]finding, bool) {
 	ctx, cancel := context.WithTimeout(ctx, endpointWithin)
 	defer cancel()
-	answer := finding{Check: "endpoint " + endpoint}
-	apart, unreached := e.clockDifference(ctx, endpoint)
+	apart, unreached := clockDifference(ctx, endpoint, e.config.TLS)
 	if refused := new(net.OpError); errors.As(unreached, &refused) {
 		cancel() // gRPC would try until time is up, and not say why
 	}
 	begin := time.Now()
-	status, err := e.Status(ctx, endpoint)
+	status, err := e.client.Status(ctx, endpoint)
 	if err != nil {
 		answer.Result = cmp.Or(unreached, err).Error()
-		return []finding{answer.or(true, "check that the gateway is running and reachable, and check --endpoints, --cacert, --cert and --key")}, unreached == nil
+		return []finding{answer.or(true, remedyEndpoint)}, unreached == nil
 	}
 	answer.Result = fmt.Sprintf("responds in %v", time.Since(begin).Round(10*time.Microsecond))
 	all := []finding{
-		answer.or(status.Leader == 0, "the endpoint has no leader; a quorum of the members must be running and able to reach each other"),
+		answer.or(status.Leader == 0, "its member knows no leader; check the network to the other members, and start any that are stopped"),
 		finding{Check: "version of " + endpoint, Result: status.Version}.
 			or(status.Version != etcdVersion, "this program implements etcd "+etcdVersion+"; upgrade the members one at a time until all versions match"),
 	}
@@ -92,20 +85,11 @@ func judgeClock(check string, apart time.Duration) finding {
 		or(apart.Abs() > clockDifferenceMax, "run an NTP client on both machines; the validity of certificates and JWTs depends on the clocks")
 }
 
-// clockDifference is how much later it is there than here, by the date of an
-// answer over HTTP, to half a second.
-func (e endpoints) clockDifference(ctx context.Context, endpoint string) (time.Duration, error) {
-	if !strings.Contains(endpoint, "://") {
-		endpoint = map[bool]string{false: "http://", true: "https://"}[e.tls != nil] + endpoint
-	}
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, endpoint+"/version", nil)
-	if err != nil {
-		return 0, err
-	}
-	transport := &http.Transport{TLSClientConfig: e.tls.Clone()}
-	defer transport.CloseIdleConnections()
+// clockDifference returns how far the clock of an endpoint is ahead of the local one. It uses the date of an HTTP
+// response, and so is accurate to half a second.
+func clockDifference(ctx context.Context, endpoint string, secure *tls.Config) (time.Duration, error) {
 	begin := time.Now()
-	resp, err := transport.RoundTrip(req)
+	resp, err := getFromEndpoint(ctx, endpoint, "/version", secure)
 	if err != nil {
 		return 0, err
 	}
@@ -124,13 +108,13 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	voters, hosts := 0, map[string][]string{}
 	for _, m := range c.Members {
 		name := cmp.Or(m.Name, m.Id)
-		if m.Trouble == "" && m.Role != "joining" {
+		if m.Trouble == "" && m.Role != "joining" && (m.Waits == "" || m.Role == "learner") {
 			all = append(all, finding{Check: "member " + name, Result: fmt.Sprintf("%s, %d entries behind", m.Role, m.Behind)})
 		}
 		if m.Role != "learner" && m.Role != "joining" {
 			voters++
 			if m.Trouble == "" && !slices.ContainsFunc(c.Gateways, func(g *gatewaypb.Gateway) bool { return g.Member == name }) {
-				all = append(all, finding{Check: "gateway of " + name, Result: "no gateway is bound to this member", Remedy: "start another gateway; until then, `etcdctl endpoint --cluster` omits this member"})
+				all = append(all, finding{Check: "gateway of " + name, Result: "no gateway is bound to this member, so `etcdctl endpoint --cluster` omits it"})
 			}
 		}
 		if u, err := url.Parse(strings.Join(m.PeerUrls[:min(1, len(m.PeerUrls))], "")); err == nil {
@@ -140,7 +124,8 @@ func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	all = append(all, judgeReleases(c.Members))
 	size := finding{Check: "size", Result: fmt.Sprintf("%d voters, of which %d may fail", voters, (voters-1)/2)}
 	if voters%2 == 0 {
-		size.Remedy = "use an odd number of voters; an even number tolerates no more failures than the next smaller one"
+		size.Warning = true
+		size.Remedy = "add a voter; an even number tolerates no more failures than the next smaller one"
 	}
 	all = append(all, size)
 	for host, names := range hosts {

@@ -73,8 +73,8 @@ func logRepair() *cobra.Command {
 It uses the intact part of the log and the member's store, which may lack the last few seconds of
 writes. The old log is kept next to the new log.
 
-WARNING: acknowledged writes that are in neither the intact log nor the store are lost. If other
-members are still running, use "quartet member replace" instead.`,
+WARNING: acknowledged writes that are in neither the intact log nor the store are lost. First run
+"quartet status" with the endpoints of all members. If one has a quorum, use "quartet member replace" instead.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !accept {

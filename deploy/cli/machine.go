@@ -32,7 +32,7 @@ func checkMachine(dir string, heartbeat time.Duration) []finding {
 	all := []finding{judgeSyncs(times, heartbeat)}
 	if usage, err := vfs.Default.GetDiskUsage(dir); err == nil {
 		all = append(all, finding{Check: "disk space", Result: humanize.IBytes(usage.AvailBytes) + " free of " + humanize.IBytes(usage.TotalBytes)}.
-			or(usage.AvailBytes < diskFreeMin, "free disk space, or compact the history (--auto-compaction-retention); writes are rejected when the disk is full"))
+			or(usage.AvailBytes < diskFreeMin, "enlarge the disk, or move other files off it; or compact history that no client needs (--auto-compaction-retention); writes are rejected when the disk is full"))
 	}
 	if limit, ok := openFilesMax(); ok {
 		all = append(all, finding{Check: "open files", Result: fmt.Sprintf("the limit is %.0f", limit)}.

@@ -202,7 +202,9 @@ func recoverCommand() *cobra.Command {
 permanently lost. Choose the member with the longest Raft log; "quartet log inspect" shows the length.
 The command refuses a member whose log or store is incomplete. With separate daemons, set --store-dir.
 
-WARNING: acknowledged writes that this member had not received are lost.
+WARNING: acknowledged writes that this member had not received are lost. If the other members are only
+cut off, two clusters then accept writes. First run "quartet status" with the endpoints of all members,
+and check on each machine that its member is stopped.
 
 Afterwards, start the member with its usual flags and add new members. The recovered cluster rejects
 the old members. Stop any old member that is still running, because gateways move to the recovered

@@ -137,11 +137,15 @@ func (r *replacement) isAt(m *pb.Member) bool {
 	return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(r.urls, u) })
 }
 
-// ambiguous answers a command that fits the member it would leave behind as well as the
-// one it is to replace. It changes nothing: this may be the same command once more.
+// ambiguous handles a command that fits both the old and the new member. It changes nothing, because the command may
+// be a repetition.
 func (r *replacement) ambiguous(ctx context.Context, m *pb.Member) error {
 	byID := fmt.Sprintf("quartet member replace %x --with %s --peer-urls %s", m.ID, r.name, strings.Join(r.urls, ","))
-	if row, err := r.status(ctx, m.ID); err == nil && row.Commit > 0 { // its consensusd answers
+	row, err := r.status(ctx, m.ID)
+	if err != nil {
+		return fmt.Errorf("check whether %s is running: %w", m.Name, err)
+	}
+	if row.Commit > 0 { // its consensusd responds
 		fmt.Fprintf(r.out, "nothing to do: %s is running as member %x; to replace that member, stop it and run\n  %s\n", m.Name, m.ID, byID)
 		return nil
 	}

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -35,23 +34,25 @@ func statusCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the members, leader, lag, storage, gateways and alarms of a cluster",
-		Long: `Queries every daemon of the cluster through one gateway. The STATE column shows a member's problem,
-or what a joining member is waiting for. If auth is enabled, the command requires the root role.`,
+		Long: `Asks every given endpoint, and reports from one that has a quorum. It names the endpoints that are
+cut off, fail or serve a different history, so give it the endpoints of all members. The STATE column
+shows a member's problem, or what a joining member is waiting for. If auth is enabled, the command
+requires the root role.`,
 		SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--write-out=%s: use table or json", format)
 			}
-			client, err := flags.connect()
+			endpoints, err := newSurvey(flags)
 			if err != nil {
 				return err
 			}
-			defer client.Close()
+			defer endpoints.close()
 			for {
-				now, err := askStatus(cmd.Context(), client)
+				now, err := endpoints.ask(cmd.Context())
 				switch {
-				case err != nil && !watch:
-					return errors.Join(err, askHealth(flags.used))
+				case err != nil && (!watch || !slices.ContainsFunc(endpoints, (*surveyed).connected)):
+					return err
 				case watch && format == "table":
 					fmt.Fprint(cmd.OutOrStdout(), clearScreen)
 				}

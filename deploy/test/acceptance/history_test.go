@@ -69,6 +69,10 @@ func TestOneMemberWithAnotherHistory(t *testing.T) {
 						want = fmt.Sprint(endpoint, round)
 						putAt(t, tg, endpoint, "k", want)
 					}
+					wantHistoryNamed(t, tg, all[1], "FAILING member m1: has a different history")
+					if c.forced {
+						wantHistoryNamed(t, tg, strings.Join(all, ","), "FAILING endpoint "+all[0]+": serves a different history")
+					}
 					if round == 0 {
 						killAll(t, tg, "m2", "m3")
 						restartAll(t, tg, "m2", "m3")
@@ -81,6 +85,20 @@ func TestOneMemberWithAnotherHistory(t *testing.T) {
 				}
 			}, harness.Compact)
 		})
+	}
+}
+
+// wantHistoryNamed waits until the status has a text. The status must never advise a forced recovery.
+func wantHistoryNamed(t *testing.T, tg *target, endpoints, text string) {
+	t.Helper()
+	for ctx := testContext(t); ; {
+		out, err := tg.Quartet(ctx, "status", endpoints)
+		if ctx.Err() != nil || strings.Contains(out, "force-new-cluster") {
+			t.Fatalf("want %q in the status of %s: %v\n%s", text, endpoints, err, out)
+		}
+		if strings.Contains(unwrap(out), text) {
+			return
+		}
 	}
 }
 

@@ -1,0 +1,241 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/logid"
+)
+
+const (
+	// stragglerWait is how long the other endpoints may take after one that serves has responded.
+	stragglerWait = 3 * time.Second
+	// explainAfter is when /health of a slow endpoint is read, so that its reason is there if the endpoint times out.
+	explainAfter = time.Second
+)
+
+var errStraggler = fmt.Errorf("has returned no status, %v after another endpoint did", stragglerWait)
+
+// survey asks every given endpoint for its overview. One gateway alone cannot tell whether the cluster has lost its
+// quorum or the gateway is cut off, and may not know that a second history exists.
+type survey []*surveyed
+
+// surveyed is one endpoint and its latest response. It has its own client, because a login at one history is not valid
+// at another.
+type surveyed struct {
+	endpoint string
+	config   clientv3.Config
+	client   *clientv3.Client // nil until the login has succeeded
+	cluster  *gatewaypb.Cluster
+	err      error // set if cluster is nil
+}
+
+// newSurvey returns a survey of the endpoints in flags, which the caller must close.
+func newSurvey(flags *clientFlags) (s survey, err error) {
+	config, err := flags.config()
+	if err != nil {
+		return nil, err
+	}
+	for _, endpoint := range config.Endpoints {
+		one := config
+		one.Endpoints = []string{endpoint}
+		s = append(s, &surveyed{endpoint: endpoint, config: one})
+	}
+	return s, nil
+}
+
+func (s survey) close() {
+	for _, e := range s {
+		if e.connected() {
+			_ = e.client.Close() // no call is in flight
+		}
+	}
+}
+
+func (e *surveyed) connected() bool { return e.client != nil }
+
+// subject names the endpoint in a finding.
+func (e *surveyed) subject() string { return keytext.HidePasswords("endpoint " + e.endpoint) }
+
+// ask returns the overview of the endpoint that knows most, with findings about the other endpoints. It fails only if
+// no endpoint returns an overview.
+func (s survey) ask(ctx context.Context) (*gatewaypb.Cluster, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var asking sync.WaitGroup
+	for _, e := range s {
+		asking.Go(func() {
+			e.ask(ctx)
+			if e.cluster != nil && reachOf(e.cluster) == reachesData {
+				time.AfterFunc(stragglerWait, func() { cancel(errStraggler) })
+			}
+		})
+	}
+	asking.Wait()
+	return s.report()
+}
+
+// ask sets the endpoint's overview or its error. The error includes the reason of /health, which needs no login.
+func (e *surveyed) ask(ctx context.Context) {
+	e.cluster = nil
+	if !e.connected() {
+		e.err = checkWaiting(e.config)
+		if e.err != nil {
+			return
+		}
+	}
+	health := make(chan error, 1)
+	explain := time.AfterFunc(explainAfter, func() { health <- askHealth(e.config) })
+	e.cluster, e.err = e.overview(ctx)
+	pending := explain.Stop()
+	if e.err == nil {
+		return
+	}
+	if pending {
+		explain.Reset(0)
+	}
+	if ctx.Err() != nil {
+		e.err = context.Cause(ctx)
+	}
+	select {
+	case unhealthy := <-health:
+		e.err = errors.Join(e.err, unhealthy)
+	case <-ctx.Done():
+		if len(health) > 0 {
+			e.err = errors.Join(e.err, <-health)
+		}
+	}
+}
+
+// overview logs in unless it has before, and requests the overview. The client outlives ctx once it has logged in.
+func (e *surveyed) overview(ctx context.Context) (*gatewaypb.Cluster, error) {
+	if !e.connected() {
+		config := e.config
+		lifetime, abandon := context.WithCancel(context.WithoutCancel(ctx))
+		config.Context = lifetime
+		keep := context.AfterFunc(ctx, abandon)
+		client, err := newClient(config)
+		if !keep() && err == nil {
+			err = errors.Join(ctx.Err(), client.Close())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("connect to %s: %w", e.endpoint, withRemedy(err))
+		}
+		e.client = client
+	}
+	return askStatus(ctx, e.client)
+}
+
+// report combines the latest responses. It prefers an endpoint whose reads work, and then the one that reaches most members.
+func (s survey) report() (*gatewaypb.Cluster, error) {
+	responded := slices.DeleteFunc(slices.Clone(s), func(e *surveyed) bool { return e.cluster == nil })
+	if len(responded) == 0 {
+		return nil, errors.Join(convertEach(s, func(e *surveyed) error { return e.err })...)
+	}
+	best := slices.MaxFunc(responded, func(a, b *surveyed) int {
+		return cmp.Or(cmp.Compare(reachOf(a.cluster), reachOf(b.cluster)), cmp.Compare(runningMembers(a.cluster), runningMembers(b.cluster)))
+	})
+	c := best.cluster
+	found := slices.Clone(gatewayd.Findings(c))
+	if c.Advice != "" && c.Epoch == 0 { // releases up to 0.7.0 advise a forced recovery when they are only cut off
+		advice := "The other members may be serving. Run quartet status with the endpoints of all members, start any stopped member, and check the network."
+		for _, f := range found {
+			if f.Remedy == c.Advice {
+				f.Remedy = advice
+			}
+		}
+		c.Advice = advice
+	}
+	for _, e := range s {
+		f := e.compare(best)
+		if f != nil {
+			f.Subject = e.subject()
+			f.Detail = keytext.HidePasswords(strings.ReplaceAll(f.Detail, "\n", "; "))
+			found = append(found, f)
+		}
+	}
+	order := []string{"page", "ticket", "warning", "info"}
+	slices.SortStableFunc(found, func(a, b *gatewaypb.Finding) int {
+		return cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity))
+	})
+	c.Findings = found
+	return c, nil
+}
+
+// compare returns a finding without a subject if e fails in a way that the overview of best does not show, or else nil.
+func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
+	switch {
+	case e.cluster == nil:
+		return &gatewaypb.Finding{Severity: "ticket", Kind: "endpoint", Detail: e.err.Error(), Remedy: remedyEndpoint}
+	case e.cluster.Id != best.cluster.Id || historyOf(e.cluster).Differs(historyOf(best.cluster)):
+		return &gatewaypb.Finding{
+			Severity: "page", Kind: "history",
+			Detail: fmt.Sprintf("serves a different history (cluster %s, history %v) than %s (cluster %s, history %v), which this report describes",
+				e.cluster.Id, historyOf(e.cluster), best.endpoint, best.cluster.Id, historyOf(best.cluster)),
+			Remedy: "check that all endpoints are meant to be one cluster; if so, keep all data directories, send all clients to one side, " +
+				`and follow "Two histories" in deploy/docs/troubleshooting.md`,
+		}
+	case reachOf(best.cluster) == reachesNoLeader:
+		return nil // best says that already
+	case reachOf(e.cluster) == reachesNoLeader:
+		return &gatewaypb.Finding{
+			Severity: "ticket", Kind: "endpoint", Detail: "is cut off from the quorum, which " + best.endpoint + " reaches",
+			Remedy: "check the network between this endpoint and the members; it catches up by itself, and its clients can use the other endpoints",
+		}
+	}
+	for _, f := range e.cluster.Findings {
+		known := slices.ContainsFunc(best.cluster.Findings, func(o *gatewaypb.Finding) bool { return o.Kind == f.Kind && o.Subject == f.Subject })
+		if f.Severity == "page" && !known {
+			return &gatewaypb.Finding{Severity: "page", Kind: f.Kind, Detail: f.Subject + ": " + f.Detail, Remedy: f.Remedy}
+		}
+	}
+	return nil
+}
+
+func historyOf(c *gatewaypb.Cluster) logid.History {
+	return logid.History{Epoch: logid.Epoch(c.Epoch), ID: c.History}
+}
+
+// reach is how far a linearizable read gets at a gateway.
+type reach int
+
+const (
+	reachesNoLeader reach = iota
+	reachesLeader
+	reachesData
+)
+
+// reachOf returns the reach of the gateway that made an overview. Releases up to 0.6.0 send only the advice.
+func reachOf(c *gatewaypb.Cluster) reach {
+	has := func(kinds ...string) bool {
+		return slices.ContainsFunc(c.Findings, func(f *gatewaypb.Finding) bool { return slices.Contains(kinds, f.Kind) })
+	}
+	switch {
+	case c.Advice != "" || has("quorum", "leader"):
+		return reachesNoLeader
+	case has("stores", "reads"):
+		return reachesLeader
+	default:
+		return reachesData
+	}
+}
+
+func runningMembers(c *gatewaypb.Cluster) (n int) {
+	for _, m := range c.Members {
+		if m.RaftRunning {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,116 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+)
+
+// fixedOverview is a gateway that returns one overview or one error. With neither, it never responds.
+type fixedOverview struct {
+	gatewaypb.UnimplementedOverviewServer
+	cluster *gatewaypb.Cluster
+	err     error
+}
+
+func (o *fixedOverview) Get(ctx context.Context, _ *gatewaypb.GetRequest) (*gatewaypb.Cluster, error) {
+	if o.cluster == nil && o.err == nil {
+		<-ctx.Done()
+	}
+	return o.cluster, o.err
+}
+
+func (o *fixedOverview) serve(t *testing.T) string {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	gatewaypb.RegisterOverviewServer(server, o)
+	go func() { _ = server.Serve(listener) }()
+	t.Cleanup(server.Stop)
+	return listener.Addr().String()
+}
+
+// overviewOf returns a gateway that reaches some members, and has a page of each kind.
+func overviewOf(id string, epoch, history uint64, running int, kinds ...string) *fixedOverview {
+	c := &gatewaypb.Cluster{Id: id, Epoch: epoch, History: history}
+	for i := range 3 {
+		c.Members = append(c.Members, &gatewaypb.Member{Name: fmt.Sprint("m", i), Role: "follower", RaftRunning: i < running})
+	}
+	for _, kind := range kinds {
+		f := &gatewaypb.Finding{Severity: "page", Kind: kind, Subject: kind, Detail: "fails"}
+		if kind == "quorum" {
+			c.Advice = "run quartet member recover --force-new-cluster"
+			f.Remedy = c.Advice
+		}
+		c.Findings = append(c.Findings, f)
+	}
+	return &fixedOverview{cluster: c}
+}
+
+func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
+	for name, c := range map[string]struct {
+		other *fixedOverview
+		want  string // how status begins its finding about the other endpoint
+	}{
+		"healthy":             {overviewOf("a", 1, 7, 2), ""},
+		"release 0.7.0":       {overviewOf("a", 0, 0, 2), ""},
+		"cut off":             {overviewOf("a", 1, 7, 1, "quorum"), "DEGRADED endpoint %s: is cut off"},
+		"cut off, 0.7.0":      {overviewOf("a", 0, 0, 1, "quorum"), "DEGRADED endpoint %s: is cut off"},
+		"without a leader":    {overviewOf("a", 1, 7, 3, "leader"), "DEGRADED endpoint %s: is cut off"},
+		"without a store":     {overviewOf("a", 1, 7, 3, "stores"), "FAILING endpoint %s: stores: fails"},
+		"a page of its own":   {overviewOf("a", 1, 7, 1, "session"), "FAILING endpoint %s: session: fails"},
+		"forced":              {overviewOf("a", 2, 8, 1), "FAILING endpoint %s: serves a different history"},
+		"bootstrapped again":  {overviewOf("a", 1, 8, 1), "FAILING endpoint %s: serves a different history"},
+		"old and cut off":     {overviewOf("a", 1, 6, 1, "quorum"), "FAILING endpoint %s: serves a different history"},
+		"another cluster":     {overviewOf("b", 0, 0, 1), "FAILING endpoint %s: serves a different history"},
+		"refuses the request": {&fixedOverview{err: rpctypes.ErrGRPCPermissionDenied}, "DEGRADED endpoint %s: get the cluster status"},
+		"frozen":              {&fixedOverview{}, "DEGRADED endpoint %s: has returned no status"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			serving, other := overviewOf("a", 1, 7, 2).serve(t), c.other.serve(t)
+			for _, endpoints := range []string{serving + "," + other, other + "," + serving} {
+				code, out := execute(t.Context(), "quartet", "status", endpoints)
+				out = strings.ReplaceAll(out, "\n  ", " ")
+				marks := strings.Count(out, "FAILING") + strings.Count(out, "DEGRADED")
+				if code != 0 || marks != min(len(c.want), 1) || !strings.Contains(out, strings.Replace(c.want, "%s", other, 1)) || strings.Contains(out, "force") {
+					t.Errorf("status exits with %d, and prints\n%s", code, out)
+				}
+			}
+			all, _ := diagnose(t, other, serving)
+			named := slices.ContainsFunc(all, func(f finding) bool { return f.Wrong && f.Check == "endpoint "+other })
+			if (c.want != "" && !named) || strings.Contains(fmt.Sprint(all), "force") {
+				t.Errorf("doctor finds %+v", all)
+			}
+		})
+	}
+}
+
+func TestForcedRecoveryThatRelease070AdvisesIsNotPrinted(t *testing.T) {
+	_, out := execute(t.Context(), "quartet", "status", overviewOf("a", 0, 0, 1, "quorum").serve(t))
+	if !strings.Contains(out, "FAILING quorum") || strings.Contains(out, "force") {
+		t.Errorf("status prints\n%s", out)
+	}
+}
+
+func TestRowsThatAreOKHaveNoAdvice(t *testing.T) {
+	c := overviewOf("a", 1, 7, 3).cluster
+	for ; len(c.Members) > 0; c.Members = c.Members[1:] {
+		for _, f := range judgeCluster(c) {
+			if !f.Wrong && !f.Warning && f.Remedy != "" {
+				t.Errorf("%d members: %+v", len(c.Members), f)
+			}
+		}
+	}
+}
