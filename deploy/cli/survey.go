@@ -12,6 +12,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/keytext"
@@ -23,6 +24,8 @@ const (
 	stragglerWait = 3 * time.Second
 	// explainAfter is when /health of a slow endpoint is read, so that its reason is there if the endpoint times out.
 	explainAfter = time.Second
+	// noLeaderReason is etcd's reason in /health for a member without a leader.
+	noLeaderReason = "RAFT NO LEADER"
 )
 
 var errStraggler = fmt.Errorf("has returned no status, %v after another endpoint did", stragglerWait)
@@ -108,14 +111,18 @@ func (e *surveyed) ask(ctx context.Context) {
 	if ctx.Err() != nil {
 		e.err = context.Cause(ctx)
 	}
+	var unhealthy error
 	select {
-	case unhealthy := <-health:
-		e.err = errors.Join(e.err, unhealthy)
+	case unhealthy = <-health:
 	case <-ctx.Done():
 		if len(health) > 0 {
-			e.err = errors.Join(e.err, <-health)
+			unhealthy = <-health
 		}
 	}
+	if unhealthy != nil && (ctx.Err() != nil || (!e.connected() && migrate.IsUnavailable(e.err))) {
+		e.err = nil // the outage has prevented the login, and the connection flags are correct
+	}
+	e.err = errors.Join(e.err, unhealthy)
 }
 
 // overview logs in unless it has before, and requests the overview. The client outlives ctx once it has logged in.
@@ -148,8 +155,8 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 	})
 	c := best.cluster
 	found := slices.Clone(gatewayd.Findings(c))
-	if c.Advice != "" && c.Epoch == 0 { // releases up to 0.7.0 advise a forced recovery when they are only cut off
-		advice := "The other members may be serving. Run quartet status with the endpoints of all members, start any stopped member, and check the network."
+	if c.Advice != "" {
+		advice := s.adapt(c)
 		for _, f := range found {
 			if f.Remedy == c.Advice {
 				f.Remedy = advice
@@ -173,9 +180,29 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 	return c, nil
 }
 
+// adapt returns the advice of an overview without a quorum, with what the survey knows beyond that gateway.
+func (s survey) adapt(c *gatewaypb.Cluster) string {
+	advice := c.Advice
+	if c.Epoch == 0 { // releases up to 0.7.0 advise a forced recovery when they are only cut off
+		advice = "The other members may be serving. Run quartet status with the endpoints of all members, start any stopped member, and check the network."
+	}
+	if len(s) > 1 {
+		advice += ` None of the given endpoints has reported a quorum. If members are permanently gone, "Recover from a lost quorum" in ` +
+			"deploy/docs/troubleshooting.md says how to prove that."
+	}
+	return advice
+}
+
 // compare returns a finding without a subject if e fails in a way that the overview of best does not show, or else nil.
 func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
+	cutOff := &gatewaypb.Finding{
+		Severity: "ticket", Kind: "endpoint", Detail: "is cut off from the quorum, which " + best.endpoint + " reaches",
+		Remedy: "check the network between this endpoint and the members; it catches up by itself, and its clients can use the other endpoints",
+	}
+	quorum := reachOf(best.cluster) > reachesNoLeader
 	switch {
+	case e.cluster == nil && quorum && strings.Contains(e.err.Error(), noLeaderReason): // a login needs a quorum
+		return cutOff
 	case e.cluster == nil:
 		return &gatewaypb.Finding{Severity: "ticket", Kind: "endpoint", Detail: e.err.Error(), Remedy: remedyEndpoint}
 	case e.cluster.Id != best.cluster.Id || historyOf(e.cluster).Differs(historyOf(best.cluster)):
@@ -186,13 +213,10 @@ func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
 			Remedy: "check that all endpoints are meant to be one cluster; if so, keep all data directories, send all clients to one side, " +
 				`and follow "Two histories" in deploy/docs/troubleshooting.md`,
 		}
-	case reachOf(best.cluster) == reachesNoLeader:
-		return nil // best says that already
+	case !quorum:
+		return nil
 	case reachOf(e.cluster) == reachesNoLeader:
-		return &gatewaypb.Finding{
-			Severity: "ticket", Kind: "endpoint", Detail: "is cut off from the quorum, which " + best.endpoint + " reaches",
-			Remedy: "check the network between this endpoint and the members; it catches up by itself, and its clients can use the other endpoints",
-		}
+		return cutOff
 	}
 	for _, f := range e.cluster.Findings {
 		known := slices.ContainsFunc(best.cluster.Findings, func(o *gatewaypb.Finding) bool { return o.Kind == f.Kind && o.Subject == f.Subject })

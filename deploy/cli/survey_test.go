@@ -4,13 +4,18 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
@@ -94,6 +99,32 @@ func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
 				t.Errorf("doctor finds %+v", all)
 			}
 		})
+	}
+}
+
+func TestEndpointThatCannotLogInWithoutALeaderIsCutOff(t *testing.T) {
+	leaderless := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `{"health":"false","reason":"RAFT NO LEADER"}`, http.StatusServiceUnavailable)
+	}))
+	defer leaderless.Close()
+	serving := &surveyed{endpoint: "serving", cluster: overviewOf("a", 1, 7, 2).cluster}
+	other := &surveyed{endpoint: "other", config: clientv3.Config{
+		Endpoints: []string{leaderless.URL}, Username: "root", Password: "secret", DialTimeout: time.Second, Logger: zap.NewNop(),
+	}}
+	other.ask(t.Context())
+	f := other.compare(serving)
+	if strings.Contains(other.err.Error(), "--cacert") || !strings.Contains(f.GetDetail(), "is cut off") {
+		t.Errorf("the error is %v, and the finding %v", other.err, f)
+	}
+}
+
+func TestOnlySeveralEndpointsWithoutAQuorumLeadToTheRecovery(t *testing.T) {
+	first, second := overviewOf("a", 0, 0, 1, "quorum").serve(t), overviewOf("a", 0, 0, 1, "quorum").serve(t)
+	for endpoints, want := range map[string]bool{first: false, first + "," + second: true} {
+		_, out := execute(t.Context(), "quartet", "status", endpoints)
+		if strings.Contains(out, "troubleshooting.md") != want || strings.Contains(out, "is cut off") {
+			t.Errorf("the status of %s is\n%s", endpoints, out)
+		}
 	}
 }
 
