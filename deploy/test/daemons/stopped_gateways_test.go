@@ -70,6 +70,26 @@ func TestReplacedGatewayLeavesNoURLBehind(t *testing.T) {
 	})
 }
 
+func TestAddressIsListedWithItsLatestScheme(t *testing.T) {
+	for _, change := range []struct{ from, to, member string }{
+		{"http://b:2379", "https://b:2379", "m0"},
+		{"https://b:2379", "http://b:2379", "m0"},
+		{"http://b:2379", "https://b:2379", "m1"},
+	} {
+		inBubble(t, 2, func(t *testing.T, c *testCluster) {
+			const asked = "http://a:2379"
+			client := c.advertising(t, "a", "m0", asked).client(t)
+			c.advertising(t, "first", "m0", change.from).stop()
+			second := c.advertising(t, "second", change.member, change.to)
+			c.expectURLsAfter(t, time.Second, client, asked, change.to)
+			if change.member == "m0" {
+				second.stop()
+				c.expectURLsAfter(t, time.Second, client, asked, change.to)
+			}
+		})
+	}
+}
+
 func TestStoppedGatewaysWithNewAddressesAreLimited(t *testing.T) {
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
 		const recordedMax = 32

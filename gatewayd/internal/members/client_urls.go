@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -39,17 +40,26 @@ func (s *Server) clientURLs(ctx context.Context) (urls, dependent map[uint64][]s
 		}
 		for _, announced := range m.Gateways {
 			if !slices.ContainsFunc(gateways, func(g *logpb.Gateway) bool { return g.Name == announced.Name }) {
-				stopped = append(stopped, announced.ClientUrls...)
+				// A later announcement replaces an earlier one for the same address.
+				stopped = append(withoutAddresses(stopped, announced.ClientUrls), announced.ClientUrls...)
 			}
 		}
-		// The URL of a balancer still works, and is listed with the running gateways behind it.
-		stopped = slices.DeleteFunc(stopped, func(u string) bool {
-			return slices.ContainsFunc(gateways, func(g *logpb.Gateway) bool { return slices.Contains(g.ClientUrls, u) })
-		})
+		// An address that a running gateway advertises, such as a balancer's, is listed only with that gateway's scheme.
+		for _, g := range gateways {
+			stopped = withoutAddresses(stopped, g.ClientUrls)
+		}
 		urls[m.Id] = appendNew(urls[m.Id], stopped)
 		dependent[m.Id] = append(dependent[m.Id], stopped...)
 	}
 	return urls, dependent
+}
+
+// withoutAddresses deletes the URLs that have the address of a URL in taken, with any scheme.
+func withoutAddresses(urls, taken []string) []string {
+	address := func(url string) string { return url[strings.Index(url, ":")+1:] }
+	return slices.DeleteFunc(urls, func(u string) bool {
+		return slices.ContainsFunc(taken, func(t string) bool { return address(t) == address(u) })
+	})
 }
 
 // Announce records this gateway's URLs in the membership, where they outlive the gateway. It must be called
