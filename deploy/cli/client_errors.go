@@ -20,6 +20,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 )
 
+const closedAtOnce = "the server has closed the connection: see if its log reports the connection limit, and check that it uses TLS"
+
 // remedies has the next step for each cause in the text of an error. gRPC reports a failed connection only as text.
 // The first match applies.
 var remedies = []struct{ cause, remedy string }{
@@ -30,9 +32,15 @@ var remedies = []struct{ cause, remedy string }{
 	{"connection refused", "nothing listens there: start the cluster, or correct the address"},
 	{"name resolver error", "the host name is unknown: correct the address"},
 	{"does not look like a TLS handshake", "the server does not use TLS: omit https://, --cacert, --cert and --key"},
-	{"signed by unknown authority", "give the CA of the server's certificate with --cacert"},
-	{"remote error: tls:", "give a client certificate that the server trusts with --cert and --key"},
-	{"error reading server preface", "if the server uses TLS, give --cacert, and --cert and --key if it requires them"},
+	{"signed by unknown authority", "give the CA of the server's certificate with --cacert; if that is the right CA, the server has a wrong or incomplete chain"},
+	{"expired or is not yet valid", "a certificate of the server or its CA is out of date: check this machine's clock, then renew that certificate"},
+	{"failed to verify certificate", "the server's certificate does not fit: use an address that it names, or correct the server's --cert-file"},
+	{"remote error: tls: internal error", "the server cannot use its own certificate, key, CA file or revocation list: its log names the file"},
+	{"remote error: tls: certificate required", "give a client certificate that the server trusts with --cert and --key"},
+	{"remote error: tls:", "the server has refused the handshake, and its log says why: the cause is its CA file, its revocation list, its TLS settings, or --cert"},
+	{"handshake failed: EOF", closedAtOnce},
+	{"handshake failed: read ", closedAtOnce},
+	{"error reading server preface", "if the server uses TLS, give --cacert, and --cert and --key if it requires them; otherwise see if its log reports the connection limit"},
 }
 
 // grpcFraming matches the text that gRPC puts around a cause.

@@ -2,11 +2,17 @@ package cli
 
 import (
 	"context"
+	"crypto"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +25,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/services/certs"
 )
 
 // closedAddress returns a loopback address at which nothing listens.
@@ -49,6 +56,53 @@ func TestFailedConnectionsGetRemedies(t *testing.T) {
 		if !strings.Contains(got, want) || strings.Contains(got, "desc =") {
 			t.Errorf("%s: got %s, want %s without gRPC's framing", endpoint, got, want)
 		}
+	}
+}
+
+func TestFaultsOfTheServerAreNotBlamedOnTheCaller(t *testing.T) {
+	dir := t.TempDir()
+	ca, err := certs.Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	issue := func(name, host string) []tls.Certificate {
+		_, issueErr := ca.Issue(certs.Request{File: name, Hosts: []string{host}})
+		pair, err := tls.LoadX509KeyPair(filepath.Join(dir, name+".crt"), filepath.Join(dir, name+".key"))
+		if err != nil {
+			t.Fatal(issueErr, err)
+		}
+		return []tls.Certificate{pair}
+	}
+	good := issue("good", "127.0.0.1")
+	key := good[0].PrivateKey.(crypto.Signer)
+	old := &x509.Certificate{NotAfter: time.Now().Add(-time.Hour)}
+	expired, err := x509.CreateCertificate(rand.Reader, old, old, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, config := range map[string]*tls.Config{
+		"cannot use its own": {GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, io.EOF }},
+		"is out of date":     {Certificates: []tls.Certificate{{Certificate: [][]byte{expired}, PrivateKey: key}}},
+		"does not fit":       {Certificates: issue("other", "other.example")},
+		// In TLS 1.3, the alert would race with the client's first write.
+		"its CA file": {Certificates: good, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool(), MaxVersion: tls.VersionTLS12},
+		"connection limit": {GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+			return nil, errors.Join(io.EOF, hello.Conn.Close())
+		}},
+	} {
+		t.Run(want, func(t *testing.T) {
+			t.Parallel()
+			server := httptest.NewUnstartedServer(http.NotFoundHandler())
+			server.Listener = tls.NewListener(server.Listener, config)
+			server.Config.ErrorLog = log.New(io.Discard, "", 0)
+			server.Start()
+			defer server.Close()
+			_, got := execute(t.Context(), "quartet", "status", "https://"+server.Listener.Addr().String(),
+				"--cacert", filepath.Join(dir, "ca.crt"), "--cert", filepath.Join(dir, "good.crt"), "--key", filepath.Join(dir, "good.key"))
+			if !strings.Contains(got, want) || strings.Contains(got, "give a client certificate") {
+				t.Errorf("got %s", got)
+			}
+		})
 	}
 }
 
