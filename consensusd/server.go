@@ -167,6 +167,7 @@ func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (
 	}
 	if r.GetWithCertificates() {
 		st.Certificates = trust.Expiries()
+		st.Findings = trust.Findings()
 	}
 	return st, nil
 }

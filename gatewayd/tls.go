@@ -8,10 +8,11 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-	"go.uber.org/zap"
 
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // TLS is what etcd's flags say about clients' connections.
@@ -96,7 +97,7 @@ func (t *TLS) make(hosts []string) (remove func() error, err error) {
 		}
 		remove = func() error { return os.RemoveAll(dir) }
 	}
-	made, err := transport.SelfCert(zap.NewNop(), dir, hosts, t.AutoYears)
+	made, err := trust.SelfCert(dir, hosts, t.AutoYears)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("--auto-tls: %w", err), remove())
 	}

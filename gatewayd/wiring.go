@@ -158,6 +158,7 @@ func wireExchange(c Config, d Deps, s services, edge *rpc.Edge, binding *identit
 		state.Load = s.load.EndPeriod()
 		if state.Separate {
 			state.Certificates = trust.Expiries()
+			state.Findings = trust.Findings()
 		}
 		return state
 	}
@@ -247,7 +248,6 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	s.members = members.New(members.Deps{Edge: edge, Directory: b.directory, Self: binding.Row, Admin: s.auth.Admin, AdaptURLs: c.AdaptClientURLs})
 	s.overview = &overview.Server{Directory: b.directory, Reports: s.fleet.Read, AuthEnabled: s.auth.Enabled, AwaitLessor: b.renewer.AwaitPrimary}
 	s.overview.Stalled = b.session.Stalled
-	s.overview.CertFile = c.TLS.CertFile
 	s.overview.RequiresCertificates = c.TLS.ClientCertAuth || c.TLS.TrustedCAFile != ""
 	s.overview.BackupFile = c.BackupStatusFile
 	s.usage = &usage.Server{Directory: b.directory, MinRevision: edge.Floor.Revision}

@@ -160,6 +160,7 @@ func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*l
 	res, err := s.lessor.Status(ctx)
 	if err == nil && r.GetWithCertificates() {
 		res.Certificates = trust.Expiries()
+		res.Findings = trust.Findings()
 		res.StoreAddress = s.store
 	}
 	return res, toStatus(err)

@@ -178,6 +178,7 @@ func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*sto
 	status := s.status(!r.GetWithoutDiskBytes())
 	if r.GetWithCertificates() {
 		status.Certificates = trust.Expiries()
+		status.Findings = trust.Findings()
 		status.DiskLow = s.diskLow()
 	}
 	return status, nil

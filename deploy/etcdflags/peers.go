@@ -12,11 +12,10 @@ import (
 	"slices"
 	"strings"
 
-	"go.uber.org/zap"
-
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // Peers holds the settings for traffic between members, beyond the fields of Config.
@@ -107,7 +106,7 @@ func (c *Config) MakePeerCertificate() error {
 	if err := removeUnusableKeyPair(dir); err != nil {
 		return fmt.Errorf("--peer-auto-tls: %w", err)
 	}
-	made, err := transport.SelfCert(zap.NewNop(), dir, c.ListenPeer, c.Gateway.TLS.AutoYears)
+	made, err := trust.SelfCert(dir, c.ListenPeer, c.Gateway.TLS.AutoYears)
 	if err != nil {
 		return fmt.Errorf("--peer-auto-tls: %w", err)
 	}

@@ -10,6 +10,7 @@
 package leasepb
 
 import (
+	gatewaypb "github.com/quartet-kv/quartet/proto/gatewaypb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -453,7 +454,9 @@ type Status struct {
 	// Duplicated is true while two lessors of this member keep deposing each other.
 	Duplicated bool `protobuf:"varint,11,opt,name=duplicated,proto3" json:"duplicated,omitempty"`
 	// Leaderless is true while the lessor does not reach the leader.
-	Leaderless    bool `protobuf:"varint,12,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
+	Leaderless bool `protobuf:"varint,12,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
+	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
+	Findings      []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -572,11 +575,18 @@ func (x *Status) GetLeaderless() bool {
 	return false
 }
 
+func (x *Status) GetFindings() []*gatewaypb.Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
 var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
 	"\n" +
-	"\x13leasepb/lease.proto\x12\x10quartet.lease.v1\"1\n" +
+	"\x13leasepb/lease.proto\x12\x10quartet.lease.v1\x1a\x17gatewaypb/gateway.proto\"1\n" +
 	"\x0eObserveRequest\x12\x1f\n" +
 	"\vinterval_ms\x18\x01 \x01(\rR\n" +
 	"intervalMs\":\n" +
@@ -599,7 +609,7 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\fListResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xd7\x03\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\x90\x04\n" +
 	"\x06Status\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aprimary\x18\x02 \x01(\bR\aprimary\x12\x14\n" +
@@ -618,7 +628,8 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"duplicated\x12\x1e\n" +
 	"\n" +
 	"leaderless\x18\f \x01(\bR\n" +
-	"leaderless\x1a?\n" +
+	"leaderless\x127\n" +
+	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xca\x02\n" +
@@ -655,24 +666,26 @@ var file_leasepb_lease_proto_goTypes = []any{
 	(*GetStatusRequest)(nil),   // 7: quartet.lease.v1.GetStatusRequest
 	(*Status)(nil),             // 8: quartet.lease.v1.Status
 	nil,                        // 9: quartet.lease.v1.Status.CertificatesEntry
+	(*gatewaypb.Finding)(nil),  // 10: quartet.gateway.v1.Finding
 }
 var file_leasepb_lease_proto_depIdxs = []int32{
-	9, // 0: quartet.lease.v1.Status.certificates:type_name -> quartet.lease.v1.Status.CertificatesEntry
-	1, // 1: quartet.lease.v1.Lessor.KeepAlive:input_type -> quartet.lease.v1.KeepAliveBatch
-	3, // 2: quartet.lease.v1.Lessor.TimeToLive:input_type -> quartet.lease.v1.TimeToLiveRequest
-	5, // 3: quartet.lease.v1.Lessor.List:input_type -> quartet.lease.v1.ListRequest
-	7, // 4: quartet.lease.v1.Lessor.GetStatus:input_type -> quartet.lease.v1.GetStatusRequest
-	0, // 5: quartet.lease.v1.Statuses.Observe:input_type -> quartet.lease.v1.ObserveRequest
-	2, // 6: quartet.lease.v1.Lessor.KeepAlive:output_type -> quartet.lease.v1.KeepAliveResults
-	4, // 7: quartet.lease.v1.Lessor.TimeToLive:output_type -> quartet.lease.v1.TimeToLiveResponse
-	6, // 8: quartet.lease.v1.Lessor.List:output_type -> quartet.lease.v1.ListResponse
-	8, // 9: quartet.lease.v1.Lessor.GetStatus:output_type -> quartet.lease.v1.Status
-	8, // 10: quartet.lease.v1.Statuses.Observe:output_type -> quartet.lease.v1.Status
-	6, // [6:11] is the sub-list for method output_type
-	1, // [1:6] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	9,  // 0: quartet.lease.v1.Status.certificates:type_name -> quartet.lease.v1.Status.CertificatesEntry
+	10, // 1: quartet.lease.v1.Status.findings:type_name -> quartet.gateway.v1.Finding
+	1,  // 2: quartet.lease.v1.Lessor.KeepAlive:input_type -> quartet.lease.v1.KeepAliveBatch
+	3,  // 3: quartet.lease.v1.Lessor.TimeToLive:input_type -> quartet.lease.v1.TimeToLiveRequest
+	5,  // 4: quartet.lease.v1.Lessor.List:input_type -> quartet.lease.v1.ListRequest
+	7,  // 5: quartet.lease.v1.Lessor.GetStatus:input_type -> quartet.lease.v1.GetStatusRequest
+	0,  // 6: quartet.lease.v1.Statuses.Observe:input_type -> quartet.lease.v1.ObserveRequest
+	2,  // 7: quartet.lease.v1.Lessor.KeepAlive:output_type -> quartet.lease.v1.KeepAliveResults
+	4,  // 8: quartet.lease.v1.Lessor.TimeToLive:output_type -> quartet.lease.v1.TimeToLiveResponse
+	6,  // 9: quartet.lease.v1.Lessor.List:output_type -> quartet.lease.v1.ListResponse
+	8,  // 10: quartet.lease.v1.Lessor.GetStatus:output_type -> quartet.lease.v1.Status
+	8,  // 11: quartet.lease.v1.Statuses.Observe:output_type -> quartet.lease.v1.Status
+	7,  // [7:12] is the sub-list for method output_type
+	2,  // [2:7] is the sub-list for method input_type
+	2,  // [2:2] is the sub-list for extension type_name
+	2,  // [2:2] is the sub-list for extension extendee
+	0,  // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_leasepb_lease_proto_init() }

@@ -7,6 +7,7 @@
 package storepb
 
 import (
+	gatewaypb "github.com/quartet-kv/quartet/proto/gatewaypb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -43,7 +44,9 @@ type GatewayState struct {
 	// Load is passed to LoadBoard.Post under the gateway's name, and is not kept with the state. Release 0.5.0 keeps it.
 	Load *PostLoadRequest `protobuf:"bytes,11,opt,name=load,proto3" json:"load,omitempty"`
 	// Certificates is like Status.certificates. Only a separate gateway sets it.
-	Certificates  map[string]int64 `protobuf:"bytes,12,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Certificates map[string]int64 `protobuf:"bytes,12,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// Findings is like Status.findings. Only a separate gateway sets it.
+	Findings      []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -158,6 +161,13 @@ func (x *GatewayState) GetLoad() *PostLoadRequest {
 func (x *GatewayState) GetCertificates() map[string]int64 {
 	if x != nil {
 		return x.Certificates
+	}
+	return nil
+}
+
+func (x *GatewayState) GetFindings() []*gatewaypb.Finding {
+	if x != nil {
+		return x.Findings
 	}
 	return nil
 }
@@ -489,7 +499,7 @@ var File_storepb_handover_proto protoreflect.FileDescriptor
 
 const file_storepb_handover_proto_rawDesc = "" +
 	"\n" +
-	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17storepb/loadboard.proto\"\x89\x04\n" +
+	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17gatewaypb/gateway.proto\x1a\x17storepb/loadboard.proto\"\xc2\x04\n" +
 	"\fGatewayState\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bseparate\x18\x02 \x01(\bR\bseparate\x12\x14\n" +
@@ -504,7 +514,8 @@ const file_storepb_handover_proto_rawDesc = "" +
 	"\x10unreachable_nats\x18\n" +
 	" \x01(\tR\x0funreachableNats\x125\n" +
 	"\x04load\x18\v \x01(\v2!.quartet.store.v1.PostLoadRequestR\x04load\x12T\n" +
-	"\fcertificates\x18\f \x03(\v20.quartet.store.v1.GatewayState.CertificatesEntryR\fcertificates\x1a?\n" +
+	"\fcertificates\x18\f \x03(\v20.quartet.store.v1.GatewayState.CertificatesEntryR\fcertificates\x127\n" +
+	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +
@@ -556,27 +567,29 @@ var file_storepb_handover_proto_goTypes = []any{
 	(*FindNoteRequest)(nil),     // 7: quartet.store.v1.FindNoteRequest
 	nil,                         // 8: quartet.store.v1.GatewayState.CertificatesEntry
 	(*PostLoadRequest)(nil),     // 9: quartet.store.v1.PostLoadRequest
-	(*ListLoadResponse)(nil),    // 10: quartet.store.v1.ListLoadResponse
+	(*gatewaypb.Finding)(nil),   // 10: quartet.gateway.v1.Finding
+	(*ListLoadResponse)(nil),    // 11: quartet.store.v1.ListLoadResponse
 }
 var file_storepb_handover_proto_depIdxs = []int32{
 	9,  // 0: quartet.store.v1.GatewayState.load:type_name -> quartet.store.v1.PostLoadRequest
 	8,  // 1: quartet.store.v1.GatewayState.certificates:type_name -> quartet.store.v1.GatewayState.CertificatesEntry
-	0,  // 2: quartet.store.v1.StatesResponse.states:type_name -> quartet.store.v1.GatewayState
-	10, // 3: quartet.store.v1.StatesResponse.loads:type_name -> quartet.store.v1.ListLoadResponse
-	4,  // 4: quartet.store.v1.LeaveNotesRequest.notes:type_name -> quartet.store.v1.WatchNote
-	0,  // 5: quartet.store.v1.Handover.Report:input_type -> quartet.store.v1.GatewayState
-	2,  // 6: quartet.store.v1.Handover.States:input_type -> quartet.store.v1.StatesRequest
-	5,  // 7: quartet.store.v1.Handover.LeaveNotes:input_type -> quartet.store.v1.LeaveNotesRequest
-	7,  // 8: quartet.store.v1.Handover.FindNote:input_type -> quartet.store.v1.FindNoteRequest
-	1,  // 9: quartet.store.v1.Handover.Report:output_type -> quartet.store.v1.ReportStateResponse
-	3,  // 10: quartet.store.v1.Handover.States:output_type -> quartet.store.v1.StatesResponse
-	6,  // 11: quartet.store.v1.Handover.LeaveNotes:output_type -> quartet.store.v1.LeaveNotesResponse
-	4,  // 12: quartet.store.v1.Handover.FindNote:output_type -> quartet.store.v1.WatchNote
-	9,  // [9:13] is the sub-list for method output_type
-	5,  // [5:9] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	10, // 2: quartet.store.v1.GatewayState.findings:type_name -> quartet.gateway.v1.Finding
+	0,  // 3: quartet.store.v1.StatesResponse.states:type_name -> quartet.store.v1.GatewayState
+	11, // 4: quartet.store.v1.StatesResponse.loads:type_name -> quartet.store.v1.ListLoadResponse
+	4,  // 5: quartet.store.v1.LeaveNotesRequest.notes:type_name -> quartet.store.v1.WatchNote
+	0,  // 6: quartet.store.v1.Handover.Report:input_type -> quartet.store.v1.GatewayState
+	2,  // 7: quartet.store.v1.Handover.States:input_type -> quartet.store.v1.StatesRequest
+	5,  // 8: quartet.store.v1.Handover.LeaveNotes:input_type -> quartet.store.v1.LeaveNotesRequest
+	7,  // 9: quartet.store.v1.Handover.FindNote:input_type -> quartet.store.v1.FindNoteRequest
+	1,  // 10: quartet.store.v1.Handover.Report:output_type -> quartet.store.v1.ReportStateResponse
+	3,  // 11: quartet.store.v1.Handover.States:output_type -> quartet.store.v1.StatesResponse
+	6,  // 12: quartet.store.v1.Handover.LeaveNotes:output_type -> quartet.store.v1.LeaveNotesResponse
+	4,  // 13: quartet.store.v1.Handover.FindNote:output_type -> quartet.store.v1.WatchNote
+	10, // [10:14] is the sub-list for method output_type
+	6,  // [6:10] is the sub-list for method input_type
+	6,  // [6:6] is the sub-list for extension type_name
+	6,  // [6:6] is the sub-list for extension extendee
+	0,  // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_storepb_handover_proto_init() }

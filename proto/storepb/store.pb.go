@@ -11,6 +11,7 @@ package storepb
 
 import (
 	buspb "github.com/quartet-kv/quartet/proto/buspb"
+	gatewaypb "github.com/quartet-kv/quartet/proto/gatewaypb"
 	logpb "github.com/quartet-kv/quartet/proto/logpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -2299,7 +2300,9 @@ type Status struct {
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
 	Certificates map[string]int64 `protobuf:"bytes,39,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Disk_low is true if the free space is near --disk-reserve-bytes. It is sent with the certificates.
-	DiskLow       bool `protobuf:"varint,40,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
+	DiskLow bool `protobuf:"varint,40,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
+	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
+	Findings      []*gatewaypb.Finding `protobuf:"bytes,41,rep,name=findings,proto3" json:"findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2612,6 +2615,13 @@ func (x *Status) GetDiskLow() bool {
 		return x.DiskLow
 	}
 	return false
+}
+
+func (x *Status) GetFindings() []*gatewaypb.Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
 }
 
 // Repair is a finished repair of a store.
@@ -3208,7 +3218,7 @@ var File_storepb_store_proto protoreflect.FileDescriptor
 
 const file_storepb_store_proto_rawDesc = "" +
 	"\n" +
-	"\x13storepb/store.proto\x12\x10quartet.store.v1\x1a\x0fbuspb/bus.proto\x1a\x0flogpb/log.proto\"^\n" +
+	"\x13storepb/store.proto\x12\x10quartet.store.v1\x1a\x0fbuspb/bus.proto\x1a\x17gatewaypb/gateway.proto\x1a\x0flogpb/log.proto\"^\n" +
 	"\x0fOutcomesRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1b\n" +
@@ -3392,7 +3402,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"m\n" +
 	"\x10GetStatusRequest\x12+\n" +
 	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\x12,\n" +
-	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xac\v\n" +
+	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xe5\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3440,7 +3450,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x06origin\x18% \x01(\v2\x16.quartet.log.v1.OriginR\x06origin\x12\x14\n" +
 	"\x05chain\x18& \x01(\x06R\x05chain\x12N\n" +
 	"\fcertificates\x18' \x03(\v2*.quartet.store.v1.Status.CertificatesEntryR\fcertificates\x12\x19\n" +
-	"\bdisk_low\x18( \x01(\bR\adiskLow\x1a?\n" +
+	"\bdisk_low\x18( \x01(\bR\adiskLow\x127\n" +
+	"\bfindings\x18) \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"2\n" +
@@ -3555,7 +3566,8 @@ var file_storepb_store_proto_goTypes = []any{
 	(*logpb.Gateway)(nil),         // 45: quartet.log.v1.Gateway
 	(*logpb.Lineage)(nil),         // 46: quartet.log.v1.Lineage
 	(*logpb.Origin)(nil),          // 47: quartet.log.v1.Origin
-	(*buspb.Batch)(nil),           // 48: quartet.bus.v1.Batch
+	(*gatewaypb.Finding)(nil),     // 48: quartet.gateway.v1.Finding
+	(*buspb.Batch)(nil),           // 49: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	6,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
@@ -3589,41 +3601,42 @@ var file_storepb_store_proto_depIdxs = []int32{
 	46, // 28: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
 	47, // 29: quartet.store.v1.Status.origin:type_name -> quartet.log.v1.Origin
 	42, // 30: quartet.store.v1.Status.certificates:type_name -> quartet.store.v1.Status.CertificatesEntry
-	43, // 31: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	46, // 32: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
-	4,  // 33: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	7,  // 34: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	12, // 35: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	14, // 36: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	16, // 37: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	17, // 38: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	22, // 39: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	26, // 40: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	29, // 41: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	39, // 42: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	33, // 43: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	35, // 44: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	37, // 45: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	18, // 46: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	5,  // 47: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	10, // 48: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	13, // 49: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	15, // 50: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	48, // 51: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	19, // 52: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	24, // 53: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	27, // 54: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	30, // 55: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	40, // 56: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	34, // 57: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	36, // 58: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	38, // 59: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	19, // 60: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	47, // [47:61] is the sub-list for method output_type
-	33, // [33:47] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	48, // 31: quartet.store.v1.Status.findings:type_name -> quartet.gateway.v1.Finding
+	43, // 32: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	46, // 33: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
+	4,  // 34: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 35: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 36: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 37: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 38: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	17, // 39: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
+	22, // 40: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	26, // 41: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	29, // 42: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	39, // 43: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	33, // 44: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	35, // 45: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	37, // 46: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	18, // 47: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 48: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 49: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 50: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 51: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	49, // 52: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	19, // 53: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
+	24, // 54: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	27, // 55: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	30, // 56: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	40, // 57: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	34, // 58: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	36, // 59: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	38, // 60: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	19, // 61: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	48, // [48:62] is the sub-list for method output_type
+	34, // [34:48] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }

@@ -20,10 +20,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-
 	"github.com/quartet-kv/quartet/services/keytext"
-	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // linkIdleTimeout ends the attempts to connect to a member that nobody calls any more.
@@ -37,8 +34,7 @@ const linkIdleTimeout = time.Minute
 //
 // Peers.mu guards the methods that gRPC does not call.
 type link struct {
-	tls transport.TLSInfo
-	cas *trust.CAs
+	tls *peerTLS
 	log *slog.Logger
 	// warnings reports failed TLS handshakes, and failures reports the other failures to connect.
 	warnings, failures HandshakeWarnings
@@ -58,8 +54,8 @@ type linkConn struct {
 	stopDialer context.CancelFunc
 }
 
-func newLink(info transport.TLSInfo, cas *trust.CAs, log *slog.Logger) *link {
-	return &link{tls: info, cas: cas, log: log, conns: make(map[Class]linkConn)}
+func newLink(secure *peerTLS, log *slog.Logger) *link {
+	return &link{tls: secure, log: log, conns: make(map[Class]linkConn)}
 }
 
 func (l *link) setURLs(urls []string) {
@@ -177,11 +173,10 @@ func (l *link) connect(ctx context.Context, peerURL string) (net.Conn, error) {
 }
 
 func (l *link) handshake(ctx context.Context, conn net.Conn, serverName string) (*tls.Conn, error) {
-	config, _, err := trust.ClientConfig(l.tls, l.log)
+	config, err := l.tls.config()
 	if err != nil {
 		return nil, err
 	}
-	config.RootCAs = l.cas.Pool()
 	config.ServerName, config.NextProtos = cmp.Or(config.ServerName, serverName), []string{"h2"}
 	secure := tls.Client(conn, config)
 	return secure, secure.HandshakeContext(ctx)

@@ -13,8 +13,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
-
-	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // Route describes how to reach the daemons of one member.
@@ -43,8 +41,7 @@ type Router interface {
 // uses an address only to find the member, and then connects to any of that member's peer URLs with
 // the URL's scheme. It refuses an address without a route, because the scheme would be a guess.
 type Peers struct {
-	tls transport.TLSInfo
-	cas *trust.CAs
+	tls *peerTLS
 	log *slog.Logger
 
 	mu struct {
@@ -59,9 +56,7 @@ type Peers struct {
 // NewPeers returns Peers without routes. It uses info for https and unixs URLs, and logs failed TLS
 // handshakes to log.
 func NewPeers(info transport.TLSInfo, log *slog.Logger) *Peers {
-	trust.Track(info)
-	p := &Peers{tls: info, cas: trust.NewCAs(info.TrustedCAFile, log), log: log}
-	p.tls.TrustedCAFile = "" // only cas reads the file, so that a broken file fails no handshake
+	p := &Peers{tls: newPeerTLS(info, log), log: log}
 	p.mu.links, p.mu.addresses = make(map[string]*link), make(map[string]*link)
 	return p
 }
@@ -163,7 +158,7 @@ func (p *Peers) Close() error {
 func (p *Peers) linkLocked(key string, urls []string) *link {
 	l := p.mu.links[key]
 	if l == nil {
-		l = newLink(p.tls, p.cas, p.log)
+		l = newLink(p.tls, p.log)
 		p.mu.links[key] = l
 	}
 	l.setURLs(urls)

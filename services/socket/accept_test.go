@@ -26,5 +26,9 @@ func TestAcceptOutlastsAShortageOfResources(t *testing.T) {
 		if _, err := l.Accept(); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("Accept returned %v before the listener was closed", err)
 		}
+		got := process.pools[Client].refusal
+		if !errors.Is(got, errno) {
+			t.Errorf("the recorded cause is %v, want %v", got, errno)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package socket
 
 import (
 	"container/list"
+	"errors"
 	"sync"
 	"time"
 
@@ -55,6 +56,19 @@ type pool struct {
 	listeners int
 	conns     list.List // of *accepted, oldest first
 	refused   uint64
+	// refusal is why a connection was last turned away, at refusedAt.
+	refusal   error
+	refusedAt time.Time
+}
+
+var errLimit = errors.New("the connection limit is reached, which follows from the limit of open files")
+
+// noteRefusal records why a listener has turned away a connection.
+func (b *budget) noteRefusal(kind Kind, cause error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pools[kind].refusal = cause
+	b.pools[kind].refusedAt = time.Now()
 }
 
 func (b *budget) addListener(kind Kind) {
@@ -211,6 +225,9 @@ type Usage struct {
 	Open, Limit int
 	// Refused counts the connections that were refused or closed because of the limit.
 	Refused uint64
+	// Refusal is why a new connection was last refused or could not be accepted, at RefusedAt.
+	Refusal   error
+	RefusedAt time.Time
 }
 
 // Usages returns the usage of every kind that the process has a listener for.
@@ -220,7 +237,7 @@ func Usages() []Usage {
 	var all []Usage
 	for kind := range Kind(kinds) {
 		if p := &process.pools[kind]; p.listeners > 0 {
-			all = append(all, Usage{Kind: kind, Open: p.conns.Len(), Limit: process.limitLocked(kind), Refused: p.refused})
+			all = append(all, Usage{Kind: kind, Open: p.conns.Len(), Limit: process.limitLocked(kind), Refused: p.refused, Refusal: p.refusal, RefusedAt: p.refusedAt})
 		}
 	}
 	return all

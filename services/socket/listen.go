@@ -77,6 +77,9 @@ func OpenConns(l net.Listener) int {
 func (l *listener) Accept() (net.Conn, error) {
 	for {
 		c, err := l.Listener.Accept()
+		if err != nil && !errors.Is(err, net.ErrClosed) {
+			process.noteRefusal(l.kind, err)
+		}
 		if isShortage(err) {
 			time.Sleep(acceptRetryInterval)
 			continue
@@ -93,6 +96,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		if ok {
 			return a, nil
 		}
+		process.noteRefusal(l.kind, errLimit)
 		if warn {
 			l.log.Warn("connection limit reached; refusing new connections (the limit follows the limit of open files)",
 				"listener", l.kind.String(), "addr", l.Addr().String(), "limit", limit)

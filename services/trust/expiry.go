@@ -19,12 +19,12 @@ var inUse = struct {
 	servers map[string]int64
 }{files: map[string]bool{}, servers: map[string]int64{}}
 
-// Track adds the certificate files and the CA file of info to Expiries.
+// Track adds the certificate files and the CA file of info to Expiries, except a certificate of SelfCert.
 func Track(info transport.TLSInfo) {
 	inUse.Lock()
 	defer inUse.Unlock()
 	for _, path := range []string{info.CertFile, info.ClientCertFile, info.TrustedCAFile} {
-		if path != "" {
+		if path != "" && !isGenerated(path) {
 			inUse.files[path] = true
 		}
 	}

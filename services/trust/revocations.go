@@ -26,13 +26,20 @@ func ReadRevocations(path string) (lists []*pkix.CertificateList, err error) {
 	return lists, cmp.Or(readErr, err)
 }
 
+// loadRevocations is ReadRevocations for a handshake. There is no fallback to the previous list, because the new list
+// may revoke more certificates.
+func loadRevocations(path string) ([]*pkix.CertificateList, error) {
+	lists, err := ReadRevocations(path)
+	if err != nil {
+		err = fmt.Errorf("%s: %w; every certificate is rejected until the revocation list is valid", path, err)
+	}
+	return lists, err
+}
+
 // checkRevoked rejects a chain with a revoked certificate, and every chain while the file is unusable. As in etcd, it
 // compares only serial numbers.
 func checkRevoked(path string, chain []*x509.Certificate, cas *CAs, log *slog.Logger) (refusal error) {
-	lists, problem := ReadRevocations(path)
-	if problem != nil {
-		problem = fmt.Errorf("%s: %w; every certificate is rejected until the revocation list is valid", path, problem)
-	}
+	lists, problem := loadRevocations(path)
 	if len(chain) > 0 {
 		refusal = problem
 	}

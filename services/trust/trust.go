@@ -1,5 +1,6 @@
 // Package trust reads certificates, keys, CAs and revocation lists, and builds TLS configurations from them. It logs
-// every file that lacks its effect, and reports when the certificates of the process expire (expiry.go).
+// every file that lacks its effect. It reports when the certificates of the process expire (expiry.go), and why its
+// ports turn away connections (port.go).
 //
 // Each file is read by its path for each handshake. That covers every way to replace it, including the swap of a
 // symbolic link by which Kubernetes updates a Secret. crypto/tls verifies chains and host names.
@@ -36,6 +37,8 @@ type CAs struct {
 type bundle struct {
 	certs []*x509.Certificate
 	pool  *x509.CertPool // never nil, which would trust the system's CAs
+	// problem is set while the file is broken.
+	problem error
 }
 
 // checkIssuers detects a server's or client's certificate in place of its CA's.
@@ -56,7 +59,8 @@ func NewCAs(path string, log *slog.Logger) *CAs {
 	first, err := parse(content)
 	err = cmp.Or(readErr, err)
 	if err != nil {
-		Warn(log, path, fmt.Errorf("%w; usable CAs: %d", err, len(first.certs)))
+		first.problem = fmt.Errorf("%s: %w; usable CAs: %d", path, err, len(first.certs))
+		Warn(log, path, first.problem)
 	} else {
 		Warn(log, path, first.checkIssuers())
 	}
@@ -83,6 +87,7 @@ func (c *CAs) current() bundle {
 	err = cmp.Or(readErr, err)
 	if err != nil {
 		c.log.Warn("reloading the trusted CAs failed; the previous CAs stay in use", "path", c.path, "err", err)
+		c.bundle.problem = fmt.Errorf("%s: %w; the previous CAs stay in use", c.path, err)
 		return c.bundle
 	}
 	c.log.Info("reloaded the trusted CAs", "path", c.path)

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -74,4 +76,36 @@ func TestOverviewWarnsOfEachCertificateThatExpires(t *testing.T) {
 		must(errors.Join(tg.Kill(ctx, "nats"), tg.RestartWith("nats")))
 		await(short.NotAfter, append(files, "NATS")...)
 	}, harness.Split)
+}
+
+func TestEachDaemonReportsItsFailedRenewal(t *testing.T) {
+	t.Parallel()
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--tls"}}, func(t *testing.T, tg *target) {
+		keys := []string{"consensusd.key", "stored.key", "leased.key", "gatewayd.key"}
+		for _, name := range keys {
+			err := os.Truncate(filepath.Join(tg.Dir(), "data", "quartet", "certs", name), 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, name := range keys {
+			awaitFinding(t, tg.client.ActiveConnection(), "ticket", name)
+		}
+	}, harness.Split)
+}
+
+// awaitFinding waits for a finding about a port whose detail contains a text.
+func awaitFinding(t *testing.T, conn grpc.ClientConnInterface, severity, text string) {
+	t.Helper()
+	ctx := testContext(t)
+	var last *gatewaypb.Cluster
+	for clock.Sleep(ctx, 50*time.Millisecond) == nil {
+		last, _ = gatewaypb.NewOverviewClient(conn).Get(ctx, &gatewaypb.GetRequest{}) // a failure has no findings
+		for _, f := range last.GetFindings() {
+			if f.Kind == "port" && f.Severity == severity && strings.Contains(f.Detail, text) {
+				return
+			}
+		}
+	}
+	t.Fatalf("want a %s about %q, got %v", severity, text, last.GetFindings())
 }

@@ -136,6 +136,8 @@ func TestIdleClientsDoNotLockOutPeersOrMetrics(t *testing.T) {
 				t.Fatalf("m2 did not rejoin: %v", err)
 			}
 		}
+		openIdleConnections(t, tg.Endpoints()[0], idleGRPC)
+		awaitFinding(t, m2.ActiveConnection(), "page", "connection limit")
 		if n := series(t, metrics, `quartet_connections_refused_total{listener="client"}`); n < lowDescriptorLimit {
 			t.Errorf("%v refused connections counted, want at least %d", n, lowDescriptorLimit)
 		}

@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -16,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/certs"
 )
 
@@ -145,6 +148,33 @@ func TestCertificatesAreReadAgain(t *testing.T) {
 	check(t, a.Revoke(a.path("revoked.crl"), a.alice))
 	if err := a.put(t, g, "alice"); err == nil {
 		t.Error("accepted after it was revoked")
+	}
+}
+
+func TestClientPortThatRefusesItsClientsPages(t *testing.T) {
+	a := newAuthority(t)
+	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.TLS.TLSInfo = a.files("server") })
+	config, err := a.files("alice").ClientConfig()
+	check(t, err)
+	conn, err := grpc.NewClient("passthrough:///"+g.Addrs()[0], grpc.WithTransportCredentials(credentials.NewTLS(config)))
+	check(t, err)
+	defer conn.Close()
+	ctx := testContext(t)
+	pages := func() bool {
+		c, err := gatewaypb.NewOverviewClient(conn).Get(ctx, &gatewaypb.GetRequest{})
+		check(t, err)
+		return slices.ContainsFunc(c.Findings, func(f *gatewaypb.Finding) bool {
+			return f.Severity == "page" && strings.Contains(f.Detail, a.path("server.crt"))
+		})
+	}
+	if pages() {
+		t.Fatal("the intact port pages")
+	}
+	a.issue(t, certs.Request{File: "server", Hosts: []string{"elsewhere.example"}})
+	for !pages() {
+		if a.put(t, g, "alice") == nil {
+			t.Fatal("the client accepted a certificate for another host")
+		}
 	}
 }
 

@@ -50,6 +50,8 @@ type Config struct {
 	TLS *tls.Config
 	// CAs, unless nil, replaces the client CAs of TLS in each handshake.
 	CAs *trust.CAs
+	// Record, unless nil, receives the result of each TLS handshake.
+	Record func(error)
 	// Plain accepts connections without TLS, beside those with it if TLS is set.
 	Plain bool
 	// Log, unless nil, is told why handshakes fail, once in refusalEvery.
@@ -191,7 +193,11 @@ func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 		return nil, nil
 	}
 	secure := tls.Server(a, p.config.TLS)
-	if err := secure.HandshakeContext(ctx); err != nil {
+	err := secure.HandshakeContext(ctx)
+	if p.config.Record != nil {
+		p.config.Record(err)
+	}
+	if err != nil {
 		p.maybeLog(a, err)
 		return nil, nil
 	}

@@ -4,30 +4,39 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/trust"
 )
 
 // expiryNotice is how long a certificate is reported before it expires, as in the alert QuartetCertificateExpires.
 // It is shorter than the 30 days at which cert-manager renews by default.
 const expiryNotice = 28 * 24 * time.Hour
 
-// ExpiredCertificate returns a text if the certificate of the local client port has expired, and otherwise "".
-func (s *Server) ExpiredCertificate() string {
-	info, err := os.Stat(s.CertFile)
-	if err != nil || !info.Mode().IsRegular() { // a pipe cannot be read again
-		return ""
+// addPorts adds what each process has found about its ports, and names the process in the subject. daemons has the
+// responses of c.Members. local has the findings of this process, which count even if no daemon has passed them on.
+func (all *findings) addPorts(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState, local []*gatewaypb.Finding) {
+	holders := map[string][]string{} // by subject and detail; daemons share processes and files
+	add := func(holder string, found []*gatewaypb.Finding) {
+		for _, f := range found {
+			key := f.Subject + f.Detail
+			if !slices.Contains(holders[key], holder) {
+				holders[key] = append(holders[key], holder)
+				all.add(f.Severity, f.Kind, f.Subject+" of "+holder, f.Detail, oneLine(f.Remedy))
+			}
+		}
 	}
-	chain := trust.ReadCertificates(s.CertFile)
-	if len(chain) == 0 || time.Now().Before(chain[0].NotAfter) || trust.Expiries()[s.CertFile] == 0 { // 0: no port uses the file
-		return ""
+	for i, m := range c.Members {
+		add(cmp.Or(m.Name, m.Id), slices.Concat(daemons[i].ordered.GetFindings(), daemons[i].kept.GetFindings(), daemons[i].lent.GetFindings()))
 	}
-	return "the certificate of the client port has expired, so new connections fail"
+	for _, name := range slices.Sorted(maps.Keys(gateways)) {
+		if time.Duration(gateways[name].AgeMs)*time.Millisecond <= silenceMax {
+			add("gateway "+name, gateways[name].Findings)
+		}
+	}
+	add("this gateway", slices.DeleteFunc(local, func(f *gatewaypb.Finding) bool { return holders[f.Subject+f.Detail] != nil }))
 }
 
 // reportCertificates sets c.CertificatesExpire, and warns of each certificate that expires soon. A gateway's warning

@@ -27,6 +27,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/trust"
 )
 
 const (
@@ -62,8 +63,6 @@ type Server struct {
 	Stalled func() bool
 	// RequiresCertificates is true if the local gateway verifies client certificates.
 	RequiresCertificates bool
-	// CertFile is the local gateway's --cert-file.
-	CertFile string
 	// BackupFile is the file in which a backup records its progress, or "".
 	BackupFile string
 	gatewaypb.UnimplementedOverviewServer
@@ -145,7 +144,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		detail := "is missing, keeps changing or cannot write, so keep-alives may fail, and leases and locks no longer expire"
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
 	}
-	found.add("page", "certificate", "certificate", s.ExpiredCertificate(), "replace the file of --cert-file")
+	found.addPorts(summary, all, reports.States, trust.Findings())
 	reportCertificates(summary, all, reports.States)
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)

@@ -61,7 +61,10 @@ type endpoint struct {
 	secure, plain bool
 	grpc          bool
 	routes        routes
+	kind          socket.Kind
 	port          *listener.Port
+	// files is nil without TLS.
+	files *trust.Port
 	// accepted is nil until the port runs. It waits until the listener is closed, and returns the port's error.
 	accepted func() error
 }
@@ -126,6 +129,7 @@ func (l *Listeners) openGroup(c ListenConfig, addrs []string, like endpoint) (ho
 		e := opened[addr]
 		if e == nil || strings.HasSuffix(addr, ":0") { // port 0 is a different port each time
 			e = new(like)
+			e.kind = kind
 			e.Listener, err = c.Listen(kind, addr)
 			if err != nil {
 				return nil, err
@@ -150,6 +154,7 @@ func (l *Listeners) openGroup(c ListenConfig, addrs []string, like endpoint) (ho
 func (l *Listeners) Close() error {
 	var all []error
 	for _, e := range l.all {
+		e.files.Close()
 		err := e.Close()
 		if !errors.Is(err, net.ErrClosed) {
 			all = append(all, err)
@@ -192,11 +197,13 @@ func (l *Listeners) ClientConns() (n int64) {
 func (e *endpoint) createPort(t *transport.TLSInfo, unfinished *flow.Unfinished, log *slog.Logger) (err error) {
 	config := listener.Config{Plain: e.plain, Log: log}
 	if e.secure {
-		config.TLS, config.CAs, err = trust.ServerConfig(*t, log)
+		e.files, err = trust.OpenPort(e.kind, *t, log)
 		if err != nil {
 			return fmt.Errorf("load the client TLS files: %w", err)
 		}
-		trust.Track(*t)
+		config.TLS = e.files.Config
+		config.CAs = e.files.CAs
+		config.Record = e.files.Record
 	}
 	e.port = listener.New(unfinished.Listener(e.Listener), config)
 	if !e.grpc {

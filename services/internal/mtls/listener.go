@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
@@ -23,8 +24,7 @@ const HandshakeTimeout = 10 * time.Second
 // listener makes these checks afterwards and closes the connection silently.
 type tlsListener struct {
 	net.Listener
-	config    *tls.Config
-	cas       *trust.CAs
+	port      *trust.Port
 	verifySAN bool
 	log       *slog.Logger
 	// warnings reports failed handshakes, and delays reports slow ones.
@@ -36,14 +36,13 @@ type tlsListener struct {
 
 // NewListener wraps lis with TLS. A gRPC server must serve it with Credentials.
 func NewListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (net.Listener, error) {
-	config, cas, err := trust.ServerConfig(*info, log)
+	port, err := trust.OpenPort(socket.Peer, *info, log)
 	if err != nil {
 		return nil, err
 	}
-	trust.Track(*info)
 	ctx, cancel := context.WithCancel(context.Background())
 	return &tlsListener{
-		Listener: lis, config: config, cas: cas,
+		Listener: lis, port: port,
 		verifySAN: !info.SkipClientSANVerify, log: log, ctx: ctx, cancel: cancel,
 	}, nil
 }
@@ -59,6 +58,7 @@ func (l *tlsListener) Accept() (net.Conn, error) {
 
 func (l *tlsListener) Close() error {
 	l.cancel()
+	l.port.Close()
 	return l.Listener.Close()
 }
 
@@ -71,9 +71,9 @@ type pendingTLS struct {
 // handshake completes the TLS handshake. gRPC has set the connection's deadline to HandshakeTimeout.
 func (c *pendingTLS) handshake() (*tls.Conn, error) {
 	l := c.listener
-	config := l.cas.Apply(l.config)
+	config := l.port.CAs.Apply(l.port.Config)
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		if verify := l.config.VerifyConnection; verify != nil {
+		if verify := l.port.Config.VerifyConnection; verify != nil {
 			if err := verify(state); err != nil {
 				return err
 			}
@@ -85,6 +85,7 @@ func (c *pendingTLS) handshake() (*tls.Conn, error) {
 	}
 	secure := tls.Server(c.Conn, config)
 	err := secure.HandshakeContext(l.ctx)
+	l.port.Record(err)
 	if err != nil {
 		l.warnings.Log(l.log, "rejected a peer connection: the TLS handshake failed", c.RemoteAddr().String(), err)
 		return nil, err
