@@ -56,13 +56,23 @@ func clientPair(info transport.TLSInfo) pairFiles {
 // keyPair is a certificate chain with its matching key. It is immutable.
 type keyPair struct {
 	tls.Certificate
+	path  string
 	chain []*x509.Certificate
 	// damage is set if a part of the files is unreadable, such as a half-written intermediate certificate.
 	damage error
 }
 
 // flaw returns why the other side of a handshake may reject the pair now.
-func (p *keyPair) flaw() error { return cmp.Or(p.damage, checkDates(p.Leaf, p.chain)) }
+func (p *keyPair) flaw() error { return cmp.Or(p.damage, p.outdated(nil)) }
+
+// outdated is checkDates for the pair's chain, which cas may continue.
+func (p *keyPair) outdated(cas []*x509.Certificate) error {
+	err := checkDates(p.Leaf, slices.Concat(p.chain, cas))
+	if err != nil {
+		return fmt.Errorf("%s: %w", p.path, err)
+	}
+	return nil
+}
 
 // piped reports whether only a handshake may read the files.
 func (f pairFiles) piped() bool { return isPipe(f.cert) || isPipe(f.key) }
@@ -71,14 +81,14 @@ func (f pairFiles) read() (*keyPair, error) {
 	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
 	damage := cmp.Or(CheckPEM(f.cert), CheckPEM(f.key))
 	if err != nil {
-		return nil, cmp.Or(damage, err)
+		return nil, cmp.Or(damage, fmt.Errorf("%s with %s: %w", f.cert, f.key, err))
 	}
 	chain, err := x509.ParseCertificates(slices.Concat(pair.Certificate...))
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%s: %w", f.cert, err)
 	}
 	pair.Leaf = chain[0]
-	return &keyPair{pair, chain, damage}, nil
+	return &keyPair{pair, f.cert, chain, damage}, nil
 }
 
 func (f pairFiles) inUse() *atomic.Pointer[keyPair] {
@@ -94,9 +104,6 @@ func (f pairFiles) current() (*keyPair, error) {
 	next, problem := f.read()
 	if next != nil && !isGenerated(f.cert) {
 		problem = next.flaw()
-	}
-	if problem != nil {
-		problem = fmt.Errorf("%s with %s: %w", f.cert, f.key, problem)
 	}
 	if last != nil && problem != nil && (next == nil || last.flaw() == nil) {
 		return last, fmt.Errorf("%w; %w", problem, errPairKept)
@@ -121,7 +128,7 @@ func checkDates(cert *x509.Certificate, candidates []*x509.Certificate) (err err
 	now := time.Now()
 	switch {
 	case now.After(cert.NotAfter):
-		return fmt.Errorf("the certificate %q has expired at %s", cert.Subject, cert.NotAfter.Format(time.RFC3339))
+		return fmt.Errorf("the certificate %q expired at %s", cert.Subject, cert.NotAfter.Format(time.RFC3339))
 	case now.Before(cert.NotBefore):
 		return fmt.Errorf("the certificate %q is not valid before %s", cert.Subject, cert.NotBefore.Format(time.RFC3339))
 	case bytes.Equal(cert.RawIssuer, cert.RawSubject):

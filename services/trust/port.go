@@ -154,11 +154,9 @@ func (p *Port) examine(all *findings) {
 		var outdated error
 		pair, problem := files.current()
 		if pair != nil {
-			outdated = checkDates(pair.Leaf, slices.Concat(pair.chain, cas.certs))
+			outdated = pair.outdated(cas.certs)
 		}
-		if outdated != nil {
-			all.add(p.kind, true, fmt.Errorf("%s: %w", files.cert, outdated), "check the machine's clock; if it is right, renew that certificate, which needs no restart")
-		}
+		all.add(p.kind, true, outdated, "check the machine's clock; if it is right, renew that certificate, which needs no restart")
 		if outdated == nil || errors.Is(problem, errPairKept) { // otherwise problem repeats the date
 			all.add(p.kind, false, problem, "write a valid certificate chain and its key to these files; do not restart the process before that")
 		}

@@ -147,7 +147,7 @@ func TestPortServesOrReportsEachStateOfItsFiles(t *testing.T) {
 			middle := issue(s.t, "middle", s.ca, -day, day)
 			s.install(s.renewal(middle), middle.crt[:100])
 		}, served, "ticket: .*truncated" + kept},
-		{"expired renewal", func(s *site) { s.install(issue(s.t, "server", s.ca, -day, -1), "") }, served, "ticket: .*has expired" + kept},
+		{"expired renewal", func(s *site) { s.install(issue(s.t, "server", s.ca, -day, -1), "") }, served, "ticket: .*expired" + kept},
 		{"early renewal", func(s *site) { s.install(issue(s.t, "server", s.ca, day, 50*day), "") }, served, "ticket: .*not valid before" + kept},
 		{"early renewal that has become valid", func(s *site) {
 			s.install(issue(s.t, "server", s.ca, day, 50*day), "")
@@ -156,19 +156,19 @@ func TestPortServesOrReportsEachStateOfItsFiles(t *testing.T) {
 		{"renewal with an expired intermediate", func(s *site) {
 			middle := issue(s.t, "middle", s.ca, -day, -1)
 			s.install(s.renewal(middle), middle.crt)
-		}, served, "ticket: .*CN=middle.* has expired" + kept},
+		}, served, "ticket: .*CN=middle.* expired" + kept},
 		{"expired certificate that no chain needs", func(s *site) { s.install(s.renewal(s.ca), issue(s.t, "old", nil, -day, -1).crt) }, served, ""},
-		{"leaf expires", func(*site) { time.Sleep(20 * day) }, "expired", "page: .*CN=server.* has expired.*Z"},
+		{"leaf expires", func(*site) { time.Sleep(20 * day) }, "expired", "page: .*CN=server.* expired.*Z"},
 		{"intermediate expires", func(s *site) {
 			middle := issue(s.t, "middle", s.ca, -day, day)
 			s.install(s.renewal(middle), middle.crt)
 			must(s.t, s.call(s.caller, s.ca))
 			time.Sleep(2 * day)
-		}, "expired", "page: .*CN=middle.* has expired.*Z"},
+		}, "expired", "page: .*CN=middle.* expired.*Z"},
 		{"kept pair expires", func(s *site) {
 			s.write(s.info.KeyFile, "")
 			time.Sleep(20 * day)
-		}, "expired", "page: .*has expired.*\nticket: .*is empty" + kept},
+		}, "expired", "page: .*expired.*\nticket: .*is empty" + kept},
 		{"certificate of another CA", func(s *site) { s.install(s.renewal(nil), "") }, "unknown authority", "page: .*server.crt was replaced.*"},
 		{"certificate for another host", func(s *site) { s.install(issue(s.t, "other", s.ca, -day, day), "") }, "valid for", "page: .*server.crt was replaced.*"},
 		{"empty CA file", func(s *site) { s.write(s.info.TrustedCAFile, "") }, served, "ticket: .*the previous CAs stay in use"},
