@@ -223,6 +223,9 @@ func TestStrangersRaiseNoLastingFinding(t *testing.T) {
 		must(t, s.call(s.caller, s.ca))
 		refused(s.caller, stranger, "")
 
+		s.write(s.info.TrustedCAFile, s.ca.crt+s.ca.crt)
+		refused(s.caller, stranger, "")
+
 		s.write(s.info.CRLFile, "")
 		s.port.Close()
 		expectFindings(t, "")
