@@ -19,7 +19,8 @@ func (m *testMember) overview() *gatewaypb.Cluster {
 }
 
 func TestPeersReconnectAfterAFailedRenewal(t *testing.T) {
-	members, ca := newTestMembers(t, 2), t.TempDir()
+	members := newTestMembers(t, 2)
+	ca := t.TempDir()
 	for _, m := range members {
 		m.urls = "https://" + m.peer
 	}

@@ -132,7 +132,8 @@ func expectFindings(t *testing.T, want string) {
 }
 
 func TestPortServesOrReportsEachStateOfItsFiles(t *testing.T) {
-	const served, kept = "<nil>", ".*the previous key pair stays in use"
+	const served = "<nil>"
+	const kept = ".*the previous key pair stays in use"
 	for _, c := range []struct {
 		name             string
 		change           func(*site)
