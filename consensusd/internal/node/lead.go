@@ -109,7 +109,9 @@ func (n *Node) updateView() {
 	}
 	close(old.next)
 	if old.status.Leader != status.Leader {
-		n.deps.Metrics.LeaderChanges.Inc()
+		if status.Leader != 0 { // as in etcd, the loss of a leader is not counted
+			n.deps.Metrics.LeaderChanges.Inc()
+		}
 		n.deps.Log.Info("leader changed", "peer", fmt.Sprintf("%x", status.Leader), "term", status.Term)
 		n.updateCluster()
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// byLabel returns the series of a metric that has one label, by its value.
+// byLabel returns the series of a metric that has at most one label, by its value.
 func byLabel(t *testing.T, c prometheus.Collector) map[string]float64 {
 	t.Helper()
 	r := prometheus.NewRegistry()
@@ -19,7 +19,11 @@ func byLabel(t *testing.T, c prometheus.Collector) map[string]float64 {
 	out := make(map[string]float64)
 	for _, f := range families {
 		for _, m := range f.Metric {
-			out[m.Label[0].GetValue()] = m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			label := ""
+			if len(m.Label) > 0 {
+				label = m.Label[0].GetValue()
+			}
+			out[label] = m.GetCounter().GetValue() + m.GetGauge().GetValue()
 		}
 	}
 	return out
@@ -49,6 +53,26 @@ func TestPreVotesAreCounted(t *testing.T) {
 	w.until("another leader", 5*electionTicks, func() bool { return m.node.Leadership() != nil || other.node.Leadership() != nil })
 	if grown(m, "granted")+grown(other, "granted") == 0 {
 		t.Error("a leader was elected, and nobody granted a pre-vote")
+	}
+}
+
+// Between two leaders, a member knows no leader. That is no further change.
+func TestEachLeaderChangeCountsOnce(t *testing.T) {
+	w := newWorld(t, 1, 3)
+	w.listed()
+	lead := w.waitLeader()
+	before := map[*machine]float64{}
+	for _, m := range w.followers(lead) {
+		before[m] = byLabel(t, m.metrics.LeaderChanges)[""]
+	}
+	lead.crash()
+	w.waitLeader()
+	w.run(electionTicks)
+	for m, count := range before {
+		got := byLabel(t, m.metrics.LeaderChanges)[""] - count
+		if got != 1 {
+			t.Errorf("member %d has counted %v changes", m.id, got)
+		}
 	}
 }
 
