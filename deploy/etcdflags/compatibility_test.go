@@ -20,13 +20,16 @@ import (
 // input is a configuration: variables and arguments separated by spaces, and the text of a file.
 type input struct{ env, args, file string }
 
+// parse omits the warning about the default data directory, which most inputs would cause.
 func (in input) parse(t *testing.T) (etcdflags.Config, error) {
 	t.Helper()
 	args := strings.Fields(in.args)
 	if in.file != "" {
 		args = append(args, "--config-file", writeFile(t, in.file))
 	}
-	return parse(t, strings.Fields(in.env), args...)
+	c, err := parse(t, strings.Fields(in.env), args...)
+	c.Warnings = slices.DeleteFunc(c.Warnings, func(w string) bool { return strings.HasPrefix(w, "'data-dir' was empty") })
+	return c, err
 }
 
 // exported returns the settings of c, without its messages.
