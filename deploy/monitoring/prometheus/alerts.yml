@@ -1,7 +1,10 @@
 # Alerts with the severity "page" need immediate attention; those with "ticket" can wait for working hours.
 # The annotation "action" of each alert gives the remedy.
 # Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
-# `quartet member` processes or the gateways of `quartet up`.
+# `quartet member` processes or the gateways of `quartet up`. In a job whose name contains "etcd", a target is such a
+# member, unless its label "daemon" names a separate daemon.
+# An action begins with a step that destroys nothing. One gateway, one member and Prometheus itself may all be cut off from a
+# cluster that serves, so no alert claims more than they see.
 # If one Prometheus scrapes several clusters, give the targets of each a label "cluster". The chart sets the label "quartet".
 groups:
   - name: quartet
@@ -12,8 +15,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: 'Requests of clients fail{{ range printf "topk by (subject) (1, quartet_gatewayd_findings{severity=`page`, cluster=%q, quartet=%q})" $labels.cluster $labels.quartet | query }}; {{ .Labels.subject }} at {{ .Labels.instance }}{{ end }}'
-          action: Run quartet status with that gateway as the endpoint.
+          summary: 'A gateway reports a failure{{ range printf "topk by (subject) (1, quartet_gatewayd_findings{severity=`page`, cluster=%q, quartet=%q})" $labels.cluster $labels.quartet | query }}; {{ .Labels.subject }} at {{ .Labels.instance }}{{ end }}'
+          action: Run `quartet status` with the endpoints of all members and gateways. That gateway may only be cut off from a cluster that serves.
       - alert: QuartetDegraded
         # The excluded kinds have their own alerts.
         expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"outage|joining"})
@@ -21,32 +24,37 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The cluster needs attention: {{ $labels.subject }}"
-          action: quartet status gives the cause and the remedy.
+          action: Run `quartet status` with all endpoints for the cause and the remedy.
       - alert: QuartetNoLeader
         expr: sum by (cluster, quartet) (quartet_consensusd_is_leader) < 1
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: The cluster has no leader and cannot accept writes
-          action: Restart the members or consensusd processes that are down. If a majority of the members is permanently lost, run `quartet member recover` on a remaining member.
+          summary: No member that Prometheus reaches is the leader
+          action: Run `quartet status` with the endpoints of all members, because the others may still serve. Start the members that are down, and check the network. `quartet member recover` loses writes and can split the cluster. Use it only after you have seen on the machines of a majority that their data is gone.
       - alert: QuartetQuorumLost
-        # A leader proves a quorum even if learners are down. The last term finds a cluster whose members have all disappeared from service discovery.
+        # A leader proves a quorum even if learners are down. The second term finds a cluster whose members have all
+        # disappeared from service discovery, and the third a total outage in a job with an unexpected name.
         expr: |
-          sum by (cluster, quartet) (up{job=~"consensusd|member"}) <= count by (cluster, quartet) (up{job=~"consensusd|member"}) / 2
+          sum by (cluster, quartet) (up{job=~"consensusd|member|.*etcd.*", daemon=~"|consensusd|member"})
+              <= count by (cluster, quartet) (up{job=~"consensusd|member|.*etcd.*", daemon=~"|consensusd|member"}) / 2
             unless on (cluster, quartet) quartet_consensusd_is_leader == 1
-            or 0 * group by (cluster, quartet) (max_over_time(up{job=~"consensusd|member"}[1h])) unless on (cluster, quartet) up{job=~"consensusd|member"}
+          or 0 * group by (cluster, quartet) (max_over_time(up{job=~"consensusd|member|.*etcd.*", daemon=~"|consensusd|member"}[1h]))
+            unless on (cluster, quartet) up{job=~"consensusd|member|.*etcd.*", daemon=~"|consensusd|member"}
+          or 0 * group by (cluster, quartet) (max_over_time(quartet_consensusd_is_leader[1h]))
+            unless on (cluster, quartet) quartet_consensusd_is_leader
         for: 30s
         labels: {severity: page}
         annotations:
-          summary: "Only {{ $value }} of the members are up, which is less than a quorum"
-          action: Restart the members that are down.
+          summary: "Prometheus reaches only {{ $value }} of the members, which is less than a quorum"
+          action: Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Start the members that are down on their own data directories.
       - alert: QuartetDaemonDown
-        expr: up{job=~"consensusd|stored|leased|gatewayd|member"} == 0
+        expr: up{job=~"consensusd|stored|leased|gatewayd|member|.*etcd.*", daemon!="backup"} == 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }} {{ $labels.instance }} is down"
-          action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
+          action: Read the end of its log, correct the cause, and start it before a second process fails. If it runs, check the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
       - alert: QuartetOutage
         # Gateways report what `up` cannot: NATS is no target, and a dead gateway drops out of service discovery.
         expr: group by (cluster, quartet, process, name) (quartet_gatewayd_outage)
@@ -54,7 +62,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.process }} {{ $labels.name }} is down or cut off"
-          action: Restart the process, or check its network. quartet status has the details.
+          action: Run `quartet status` with all endpoints. Start the process if it has stopped, and otherwise check its network.
       - alert: QuartetWeakerGuard
         # The delay lets a rolling change of a flag or a file finish.
         expr: group by (cluster, quartet, name, flag) (quartet_gatewayd_weaker_guard)
@@ -64,12 +72,18 @@ groups:
           summary: "Gateway {{ $labels.name }} has a weaker {{ $labels.flag }} than other endpoints"
           action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
       - alert: QuartetNoGateway
-        expr: max_over_time(up{job="gatewayd"}[1h]) unless on (cluster, quartet, job) up == 1
+        # A gateway that has left service discovery may have been removed on purpose, if compact members serve the clients.
+        expr: |
+          (
+            up{job="gatewayd"} == 0 or up{daemon="gatewayd"} == 0
+              or (max_over_time(up{job="gatewayd"}[1h]) or max_over_time(up{daemon="gatewayd"}[1h]))
+                unless on (cluster, quartet) up{job=~"member|.*etcd.*", daemon=~"|member"} == 1
+          ) unless on (cluster, quartet) (up{job="gatewayd"} == 1 or up{daemon="gatewayd"} == 1)
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "gatewayd {{ $labels.instance }} is down, and no other separate gateway is up"
-          action: Start a gateway.
+          action: Start a gateway. If it was removed on purpose, remove its target from Prometheus.
       - alert: QuartetGatewayNeedsStores
         expr: |
           rate(quartet_gatewayd_serializable_misses_total[5m]) / rate(quartet_gatewayd_serializable_reads_total[5m]) > 0.05
@@ -81,14 +95,17 @@ groups:
           action: Raise --cache-bytes or the gateway's memory budget, and check that --cache-prefixes covers the keys that clients read.
       - alert: QuartetGatewayWithoutQuorum
         # A gateway that has not reached any member yet lacks the metric.
-        expr: quartet_gatewayd_quorum_healthy == 0 or up{job="gatewayd"} == 1 unless on (cluster, quartet, instance) quartet_gatewayd_quorum_healthy
+        expr: |
+          quartet_gatewayd_quorum_healthy == 0
+            or (up{job="gatewayd"} == 1 or up{daemon="gatewayd"} == 1) unless on (cluster, quartet, instance) quartet_gatewayd_quorum_healthy
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "Gateway {{ $labels.instance }} cannot serve linearizable reads"
-          action: If other gateways are healthy, check the network between this gateway and the members, and direct clients to another gateway.
+          action: Run `quartet status` with the endpoints of all members and gateways, because the cluster may still serve. If it does, direct clients to another endpoint, and check the network of this one.
       - alert: QuartetLeaderChanges
-        expr: increase(quartet_consensusd_leader_changes_total[15m]) > 4
+        # increase extrapolates, so four changes can count as slightly more than 4.
+        expr: round(increase(quartet_consensusd_leader_changes_total[15m])) > 4
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} leader changes in 15 minutes"
@@ -99,14 +116,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} added members are not voters yet: {{ $labels.reason }}"
-          action: "`quartet status` shows what each member is waiting for. Remove any member that was added by mistake. These members do not count towards the quorum."
+          action: "`quartet status` shows what each member is waiting for. Start it, or let its copy finish. Remove it only if it was added by mistake. These members do not count towards the quorum."
       - alert: QuartetSlowLog
         expr: histogram_quantile(0.99, sum by (cluster, quartet, instance, member, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: "The p99 latency of Raft log appends on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
-          action: Move the Raft log to a dedicated or faster disk. Every write waits for the log to be synced.
+          action: Measure the disk with `quartet doctor`, and look for other programs that use it. If it stays slow, give the Raft log a dedicated or faster disk. Every write waits for the log to be synced.
       - alert: QuartetStoreBehind
         expr: max by (cluster, quartet) (quartet_consensusd_commit_index) - on (cluster, quartet) group_right quartet_stored_applied_index > 10000
         for: 5m
@@ -120,14 +137,14 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Store {{ $labels.instance }} is fenced and serves no requests, because its data is corrupt or differs from the majority"
-          action: Keep its data directory. quartet status shows the progress of the repair, or what it waits for.
+          action: Keep its data directory. Run `quartet status` with all endpoints to see the progress of the repair, or what it waits for.
       - alert: QuartetRepairBlocked
         expr: quartet_stored_repair_blocked == 1 or quartet_consensusd_repair_blocked == 1
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot repair itself"
-          action: Keep its data directory. quartet status says what the member waits for, and what to do.
+          action: Keep its data directory. Run `quartet status` with all endpoints to see what the member waits for. It may only be cut off from a cluster that serves.
       - alert: QuartetMemberRepaired
         expr: |
           time() - (quartet_stored_last_repair_timestamp_seconds > 0) < 3600
@@ -136,7 +153,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} has repaired itself"
-          action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+          action: quartet status gives the cause. Check the disk and the memory of the machine. A kept store may have writes that the cluster lacks, so remove it only after you have saved a copy elsewhere.
       - alert: QuartetIndexRebuilt
         # A rebuild at the start can precede the first scrape, and then the counter never increases.
         expr: |
@@ -145,7 +162,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Store {{ $labels.instance }} found its index corrupt and rebuilt it"
-          action: No data was lost. The store's log gives the cause. Check the disk and the memory of the machine, and replace the member if this recurs.
+          action: No data was lost. The store's log gives the cause. Check the disk and the memory of the machine. If this recurs, move the member to other hardware with `quartet member replace`, after `quartet status` with all endpoints has shown that the others are healthy.
       - alert: QuartetScrubOverdue
         # Stores with --scrub-interval=0 have verified no bytes and are excluded.
         expr: time() - quartet_stored_scrub_timestamp_seconds > 24 * 3600 and quartet_stored_scrubbed_bytes_total > 0
@@ -160,15 +177,15 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the space quota is in use; writes are rejected when the quota is reached"
-          action: Compact old revisions, delete keys, or raise the quota.
+          action: Run `quartet usage` to see what fills the cluster. Raise the quota if the disks have room. Otherwise save a snapshot, and then compact old revisions or delete keys.
       - alert: QuartetNoPrimaryLessor
         # The sum is absent if all lessors are down.
-        expr: sum by (cluster, quartet) (quartet_leased_is_primary) < 1 or max by (cluster, quartet) (up{job="leased"}) == 0
+        expr: sum by (cluster, quartet) (quartet_leased_is_primary) < 1 or max by (cluster, quartet) (up{job="leased"} or up{daemon="leased"}) == 0
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: There is no primary lessor, so keep-alives block and no lease expires
-          action: Restart the leased processes that are down.
+          summary: No lessor that Prometheus reaches is the primary; without one, keep-alives block and no lease expires
+          action: Run `quartet status` with all endpoints. Start the members or leased processes that are down. A lessor also needs its store and a quorum.
       - alert: QuartetCertificateExpires
         expr: quartet_certificate_expiry_timestamp_seconds - time() < 28 * 24 * 3600
         for: 1h

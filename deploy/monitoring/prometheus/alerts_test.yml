@@ -19,19 +19,19 @@ tests:
           - exp_labels: {severity: ticket, job: consensusd, instance: b}
             exp_annotations:
               summary: consensusd b is down
-              action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
+              action: Read the end of its log, correct the cause, and start it before a second process fails. If it runs, check the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
       - eval_time: 6m
         alertname: QuartetNoLeader
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: The cluster has no leader and cannot accept writes
-              action: Restart the members or consensusd processes that are down. If a majority of the members is permanently lost, run `quartet member recover` on a remaining member.
+              summary: No member that Prometheus reaches is the leader
+              action: Run `quartet status` with the endpoints of all members, because the others may still serve. Start the members that are down, and check the network. `quartet member recover` loses writes and can split the cluster. Use it only after you have seen on the machines of a majority that their data is gone.
       - eval_time: 6m
         alertname: QuartetQuorumLost
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: "Only 1 of the members are up, which is less than a quorum", action: Restart the members that are down.}
+            exp_annotations: {summary: "Prometheus reaches only 1 of the members, which is less than a quorum", action: "Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Start the members that are down on their own data directories."}
   - name: NATS fails, and the gateways drop out of service discovery
     interval: 1m
     input_series:
@@ -46,15 +46,15 @@ tests:
           - exp_labels: {severity: ticket, process: nats, name: "nats:4222"}
             exp_annotations:
               summary: nats nats:4222 is down or cut off
-              action: Restart the process, or check its network. quartet status has the details.
+              action: Run `quartet status` with all endpoints. Start the process if it has stopped, and otherwise check its network.
       - {eval_time: 9m, alertname: QuartetNoGateway}
       - eval_time: 12m
         alertname: QuartetNoGateway
         exp_alerts:
           - exp_labels: {severity: page, job: gatewayd, instance: a}
-            exp_annotations: {summary: "gatewayd a is down, and no other separate gateway is up", action: Start a gateway.}
+            exp_annotations: {summary: "gatewayd a is down, and no other separate gateway is up", action: "Start a gateway. If it was removed on purpose, remove its target from Prometheus."}
           - exp_labels: {severity: page, job: gatewayd, instance: b}
-            exp_annotations: {summary: "gatewayd b is down, and no other separate gateway is up", action: Start a gateway.}
+            exp_annotations: {summary: "gatewayd b is down, and no other separate gateway is up", action: "Start a gateway. If it was removed on purpose, remove its target from Prometheus."}
   - name: only a gateway with --max-staleness needs to serve its reads alone
     interval: 1m
     input_series:
@@ -104,12 +104,12 @@ tests:
           - exp_labels: {severity: ticket, job: member, instance: b}
             exp_annotations:
               summary: member b is down
-              action: Restart the process before a second one fails. If its disk is lost, run `quartet member replace`.
+              action: Read the end of its log, correct the cause, and start it before a second process fails. If it runs, check the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
       - eval_time: 4m
         alertname: QuartetQuorumLost
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: "Only 1 of the members are up, which is less than a quorum", action: Restart the members that are down.}
+            exp_annotations: {summary: "Prometheus reaches only 1 of the members, which is less than a quorum", action: "Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Start the members that are down on their own data directories."}
   - name: one member was added and never started, another one becomes a voter
     interval: 1m
     input_series:
@@ -124,7 +124,7 @@ tests:
           - exp_labels: {severity: ticket, reason: not_started}
             exp_annotations:
               summary: "1 added members are not voters yet: not_started"
-              action: "`quartet status` shows what each member is waiting for. Remove any member that was added by mistake. These members do not count towards the quorum."
+              action: "`quartet status` shows what each member is waiting for. Start it, or let its copy finish. Remove it only if it was added by mistake. These members do not count towards the quorum."
   - name: a quota of 100 bytes, and none
     interval: 1m
     input_series:
@@ -139,7 +139,7 @@ tests:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
               summary: 95% of the space quota is in use; writes are rejected when the quota is reached
-              action: Compact old revisions, delete keys, or raise the quota.
+              action: Run `quartet usage` to see what fills the cluster. Raise the quota if the disks have room. Otherwise save a snapshot, and then compact old revisions or delete keys.
   - name: one store rebuilds its index while it runs, and one before its first scrape
     interval: 1m
     input_series:
@@ -154,7 +154,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: Store a found its index corrupt and rebuilt it
-              action: &rebuilt No data was lost. The store's log gives the cause. Check the disk and the memory of the machine, and replace the member if this recurs.
+              action: &rebuilt No data was lost. The store's log gives the cause. Check the disk and the memory of the machine. If this recurs, move the member to other hardware with `quartet member replace`, after `quartet status` with all endpoints has shown that the others are healthy.
           - exp_labels: {severity: ticket, instance: b}
             exp_annotations: {summary: Store b found its index corrupt and rebuilt it, action: *rebuilt}
       - {eval_time: 140m, alertname: QuartetIndexRebuilt}
@@ -254,33 +254,33 @@ tests:
           - exp_labels: {severity: page, instance: a}
             exp_annotations:
               summary: a cannot repair itself
-              action: Keep its data directory. quartet status says what the member waits for, and what to do.
+              action: Keep its data directory. Run `quartet status` with all endpoints to see what the member waits for. It may only be cut off from a cluster that serves.
           - exp_labels: {severity: page, instance: b}
             exp_annotations:
               summary: b cannot repair itself
-              action: Keep its data directory. quartet status says what the member waits for, and what to do.
+              action: Keep its data directory. Run `quartet status` with all endpoints to see what the member waits for. It may only be cut off from a cluster that serves.
       - eval_time: 6m
         alertname: QuartetMemberRepaired
         exp_alerts:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: a has repaired itself
-              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+              action: quartet status gives the cause. Check the disk and the memory of the machine. A kept store may have writes that the cluster lacks, so remove it only after you have saved a copy elsewhere.
           - exp_labels: {severity: ticket, instance: b}
             exp_annotations:
               summary: b has repaired itself
-              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+              action: quartet status gives the cause. Check the disk and the memory of the machine. A kept store may have writes that the cluster lacks, so remove it only after you have saved a copy elsewhere.
           - exp_labels: {severity: ticket, instance: c}
             exp_annotations:
               summary: c has repaired itself
-              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+              action: quartet status gives the cause. Check the disk and the memory of the machine. A kept store may have writes that the cluster lacks, so remove it only after you have saved a copy elsewhere.
       - eval_time: 80m
         alertname: QuartetMemberRepaired
         exp_alerts:
           - exp_labels: {severity: ticket, instance: c}
             exp_annotations:
               summary: c has repaired itself
-              action: quartet status gives the cause. Check the disk and the memory of the machine. Remove the files of a kept store when you no longer need them.
+              action: quartet status gives the cause. Check the disk and the memory of the machine. A kept store may have writes that the cluster lacks, so remove it only after you have saved a copy elsewhere.
   - name: all lessors are down
     interval: 1m
     input_series:
@@ -293,8 +293,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: There is no primary lessor, so keep-alives block and no lease expires
-              action: Restart the leased processes that are down.
+              summary: No lessor that Prometheus reaches is the primary; without one, keep-alives block and no lease expires
+              action: Run `quartet status` with all endpoints. Start the members or leased processes that are down. A lessor also needs its store and a quorum.
   - name: a certificate has 28 days and 3 hours left, and is renewed after 5 hours
     interval: 5m
     input_series:
@@ -356,11 +356,80 @@ tests:
         alertname: QuartetRequestsFail
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: Requests of clients fail; quorum at g, action: Run quartet status with that gateway as the endpoint.}
+            exp_annotations: {summary: A gateway reports a failure; quorum at g, action: "Run `quartet status` with the endpoints of all members and gateways. That gateway may only be cut off from a cluster that serves."}
           - exp_labels: {severity: page, cluster: b}
-            exp_annotations: {summary: Requests of clients fail; alarm at g, action: Run quartet status with that gateway as the endpoint.}
+            exp_annotations: {summary: A gateway reports a failure; alarm at g, action: "Run `quartet status` with the endpoints of all members and gateways. That gateway may only be cut off from a cluster that serves."}
       - eval_time: 6m
         alertname: QuartetDegraded
         exp_alerts:
           - exp_labels: {severity: ticket, subject: Raft log of m1}
-            exp_annotations: {summary: "The cluster needs attention: Raft log of m1", action: quartet status gives the cause and the remedy.}
+            exp_annotations: {summary: "The cluster needs attention: Raft log of m1", action: "Run `quartet status` with all endpoints for the cause and the remedy."}
+  - name: a finding of any kind pages if it has that severity
+    interval: 30s
+    input_series:
+      - {series: 'quartet_gatewayd_findings{instance="g", severity="page", kind="history", subject="history"}', values: '1x4'}
+    promql_expr_test:
+      - expr: group by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 90s
+        exp_samples: [{labels: '{alertname="QuartetRequestsFail", severity="page"}', value: 1}]
+  - name: the last added gateway of compact members is removed, or is dead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="member", instance="a", cluster="removed"}', values: '1x20'}
+      - {series: 'up{job="gatewayd", instance="g", cluster="removed"}', values: '1 0 0 stale'}
+      - {series: 'up{job="etcd", instance="a", cluster="removed from etcd"}', values: '1x20'}
+      - {series: 'up{job="etcd", daemon="gatewayd", instance="g", cluster="removed from etcd"}', values: '1 stale'}
+      - {series: 'up{job="member", instance="a", cluster="dead"}', values: '1x20'}
+      - {series: 'up{job="gatewayd", instance="g", cluster="dead"}', values: '1 0x20'}
+      - {series: 'up{job="consensusd", instance="a", cluster="split"}', values: '1x20'}
+      - {series: 'up{job="gatewayd", instance="g", cluster="split"}', values: '1 stale'}
+    promql_expr_test:
+      - expr: group by (alertname, cluster) (ALERTS{severity="page"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="QuartetNoGateway", cluster="dead"}', value: 1}
+          - {labels: '{alertname="QuartetNoGateway", cluster="split"}', value: 1}
+  - name: outages page in a job for etcd's dashboard, and a total one in any job
+    interval: 1m
+    input_series:
+      - {series: 'up{job="etcd", instance="a", cluster="total"}', values: '1 0x130'}
+      - {series: 'up{job="etcd", instance="b", cluster="total"}', values: '1 0x130'}
+      - {series: 'up{job="kube-etcd", instance="a", cluster="gone"}', values: '1 stale'}
+      - {series: 'up{job="etcd", daemon="consensusd", instance="a", cluster="no log"}', values: '1 0x130'}
+      - {series: 'up{job="etcd", daemon="stored", instance="b", cluster="no log"}', values: '1x130'}
+      - {series: 'up{job="etcd", daemon="stored", instance="c", cluster="no log"}', values: '1x130'}
+      - {series: 'up{job="etcd", daemon="consensusd", instance="a", cluster="only log"}', values: '1x130'}
+      - {series: 'up{job="etcd", daemon="gatewayd", instance="b", cluster="only log"}', values: '1 0x130'}
+      - {series: 'up{job="etcd", daemon="leased", instance="c", cluster="only log"}', values: '1 0x130'}
+      - {series: 'up{job="etcd", daemon="gatewayd", instance="g", cluster="unconnected"}', values: '1x130'}
+      - {series: 'up{job="etcd", instance="a", cluster="well"}', values: '1x130'}
+      - {series: 'up{job="etcd", instance="b", cluster="well"}', values: '1x130'}
+      - {series: 'up{job="etcd", instance="c", cluster="well"}', values: '0x130'}
+      - {series: 'up{job="database", instance="a", cluster="other job"}', values: '1 0x130'}
+      - {series: 'quartet_consensusd_is_leader{job="database", instance="a", cluster="other job"}', values: '1 stale'}
+    promql_expr_test:
+      - expr: group by (alertname, cluster) (ALERTS{severity="page", alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="QuartetQuorumLost", cluster="total"}', value: 1}
+          - {labels: '{alertname="QuartetQuorumLost", cluster="gone"}', value: 1}
+          - {labels: '{alertname="QuartetQuorumLost", cluster="no log"}', value: 1}
+          - {labels: '{alertname="QuartetNoGateway", cluster="only log"}', value: 1}
+          - {labels: '{alertname="QuartetNoPrimaryLessor", cluster="only log"}', value: 1}
+          - {labels: '{alertname="QuartetGatewayWithoutQuorum", cluster="unconnected"}', value: 1}
+          - {labels: '{alertname="QuartetQuorumLost", cluster="other job"}', value: 1}
+      - expr: group by (alertname, cluster) (ALERTS{alertstate="firing", cluster=~"total|well"})
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="QuartetQuorumLost", cluster="total"}', value: 1}
+          - {labels: '{alertname="QuartetDaemonDown", cluster="total"}', value: 1}
+          - {labels: '{alertname="QuartetDaemonDown", cluster="well"}', value: 1}
+  - name: four leader changes raise no ticket, and five do
+    interval: 1m
+    input_series:
+      - {series: 'quartet_consensusd_leader_changes_total{instance="four"}', values: '1x20 2 3 4 5x10'}
+      - {series: 'quartet_consensusd_leader_changes_total{instance="five"}', values: '1x20 2 3 4 5 6x10'}
+    promql_expr_test:
+      - expr: group by (instance) (ALERTS{alertname="QuartetLeaderChanges"})
+        eval_time: 28m30s
+        exp_samples: [{labels: '{instance="five"}', value: 1}]
