@@ -121,6 +121,7 @@ func registerServices(r grpc.ServiceRegistrar, s services) {
 	etcdserverpb.RegisterClusterServer(r, s.members)
 	etcdserverpb.RegisterMaintenanceServer(r, s.maintenance)
 	etcdserverpb.RegisterAuthServer(r, s.auth)
+	gatewaypb.RegisterTokensServer(r, s.auth)
 	gatewaypb.RegisterOverviewServer(r, s.overview)
 	gatewaypb.RegisterLoadServer(r, s.load)
 	gatewaypb.RegisterUsageServer(r, s.usage)

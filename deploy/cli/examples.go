@@ -32,6 +32,7 @@ quartet gatewayd --client-listen 127.0.0.1:2379 --consensus 127.0.0.1:2480
 quartet nats --listen 127.0.0.1:4222
 quartet balancer --listen-addr 127.0.0.1:23790 --endpoints db1:2379,db2:2379,db3:2379
 quartet certs --dir certs --hosts db1,db2,db3 --users root,shop
+quartet replace-token-key --endpoints db1:2379,db2:2379,db3:2379 --user root
 quartet health 127.0.0.1:2379
 quartet status db1:2379 --watch
 quartet status -w json --endpoints db1:2379

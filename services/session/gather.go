@@ -96,6 +96,8 @@ func protocolOf(kind logpb.Command_Kind) uint32 {
 		return version.CommandsV2
 	case logpb.Command_TOKEN_KEY:
 		return version.TokenKey
+	case logpb.Command_TOKEN_KEY_REPLACE:
+		return version.TokenKeyReplace
 	default:
 		return 0
 	}

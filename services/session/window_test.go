@@ -163,7 +163,7 @@ func TestOnlyABatchWithANewCommandNeedsItsProtocol(t *testing.T) {
 	for _, c := range []struct {
 		kind  logpb.Command_Kind
 		needs uint32
-	}{{logpb.Command_COMPACTOR_TXN, 2}, {logpb.Command_TXN_V2, 3}, {logpb.Command_TOKEN_KEY, 4}, {logpb.Command_LEASE_EXPIRE_V2, 3}, {logpb.Command_TXN, 0}} {
+	}{{logpb.Command_COMPACTOR_TXN, 2}, {logpb.Command_TXN_V2, 3}, {logpb.Command_TOKEN_KEY, 4}, {logpb.Command_TOKEN_KEY_REPLACE, 5}, {logpb.Command_LEASE_EXPIRE_V2, 3}, {logpb.Command_TXN, 0}} {
 		if _, err := d.submit(c.kind, nil, auth.Caller{}, nil); err != nil {
 			t.Fatal(err)
 		}

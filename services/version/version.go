@@ -19,7 +19,7 @@ var Release = "0.8.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
 var (
-	protocol = "4"
+	protocol = "5"
 	oldest   = "1"
 )
 
@@ -37,6 +37,9 @@ const CommandsV2 = 3
 
 // TokenKey is the protocol version that added logpb.Command_TOKEN_KEY.
 const TokenKey = 4
+
+// TokenKeyReplace is the protocol version that added logpb.Command_TOKEN_KEY_REPLACE.
+const TokenKeyReplace = 5
 
 // Protocol is this build's.
 func Protocol() uint32 { return number(protocol) }

@@ -12,6 +12,7 @@
 //
 // TestCommandsOfProtocol3WaitForTheLastMember runs a member of 0.5.0 beside this build, with QUARTET_TESTS=long.
 // token_key_test.go checks the key that signs tokens, in copies of a cluster and in an upgrade from 0.6.0.
+// replace_key_test.go checks its replacement by root, also beside daemons of 0.7.0.
 //
 // The first five tests of the list need only the files in testdata. The next three build the oldest and the newest release. These
 // three, TestDataOfOtherModes and TestCommandLine run only with QUARTET_TESTS=compat. QUARTET_TESTS=long runs

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
 const (
@@ -88,4 +90,47 @@ func (w *world) monitorAuth(m *machine) {
 func (w *world) retireToken() (stop func()) {
 	w.retired.Store(w.token.Load())
 	return func() { w.retired.Store(nil) }
+}
+
+// checkKeyReplacement replaces the key that signs tokens again and again, during the faults of the nemeses. After each
+// acknowledged replacement, no endpoint may accept the previous token for a write or a linearizable read. The check comes
+// after the workloads, because their clients cannot log in again.
+func (o *operator) checkKeyReplacement() {
+	const lasts = 20 * time.Second
+	if !o.settings.Auth {
+		return
+	}
+	o.deadline = time.Now().Add(lasts + serviceWithin)
+	var clients []*clientv3.Client
+	for _, m := range o.hosts() {
+		clients = append(clients, o.anonymousClient(m))
+	}
+	faulty, cancel := context.WithTimeout(context.Background(), lasts)
+	defer cancel()
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { o.runNemeses(faulty) })
+	for ; faulty.Err() == nil; time.Sleep(monitorPause) {
+		var old string
+		o.until("a new key", func(ctx context.Context) error {
+			err := o.logIn(ctx)
+			if err == nil {
+				old = *o.token.Load()
+				_, err = gatewaypb.NewTokensClient(o.client.ActiveConnection()).ReplaceKey(ctx, &gatewaypb.ReplaceKeyRequest{})
+			}
+			return err
+		})
+		o.journal.say("the key that signs tokens is replaced")
+		for i, client := range clients {
+			running.Go(func() {
+				ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(context.Background(), rpctypes.TokenFieldNameGRPC, old), callWithin)
+				defer cancel()
+				_, readErr := client.Get(ctx, canary)
+				_, writeErr := client.Put(ctx, "replaced", "")
+				if readErr == nil || writeErr == nil {
+					o.fail("%s accepts a token of a replaced key", o.hosts()[i])
+				}
+			})
+		}
+	}
 }

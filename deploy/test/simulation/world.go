@@ -192,6 +192,7 @@ func (w *world) operate() {
 	o.checkLessorsWithoutQuorum()
 	o.checkHandover()
 	o.checkFrozenClients()
+	o.checkKeyReplacement()
 }
 
 // runRound runs a workload under faults, and checks it at all members and gateways once the cluster has recovered.

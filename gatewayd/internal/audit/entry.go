@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keytext"
 )
@@ -171,7 +172,7 @@ func (e *entry) add(op request.Op, deleted *pb.DeleteRangeResponse) {
 func (e *entry) describeAuth(r *request.Record) bool {
 	var user, role string
 	switch m := r.Request.(type) {
-	case *pb.AuthEnableRequest, *pb.AuthDisableRequest:
+	case *pb.AuthEnableRequest, *pb.AuthDisableRequest, *gatewaypb.ReplaceKeyRequest:
 	case *pb.AuthenticateRequest:
 		user = m.Name
 	case *pb.AuthUserAddRequest:

@@ -21,8 +21,8 @@
 // # Tokens
 //
 // A simple token contains the user name, an expiry time and the generation of the password. It is signed with a
-// key from the replicated state (key.go), so every gateway can verify it. Changing the password, deleting the user
-// or disabling authentication revokes the token.
+// key from the replicated state (key.go), so every gateway can verify it. Changing the password, deleting the user,
+// disabling authentication or replacing the key (replace.go) revokes the token.
 //
 // As in etcd, each use extends a simple token by the TTL. The gateway keeps the extended expiry in memory and
 // shares it with the other gateways through the stores (extend.go). A JWT is never extended.
@@ -59,6 +59,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
@@ -128,12 +129,17 @@ type Guard struct {
 	endFirst func()
 	// passKey signs the tokens of Pass. A waiting lock must outlive a replacement of the cluster's key.
 	passKey []byte
+	// streams has the token and the cancel function of each open stream, and replaced is the last copy with the
+	// previous key. Both are guarded by refreshing.
+	streams  map[*string]context.CancelCauseFunc
+	replaced *auth.State
 	// issued counts tokens, from a random start; see sign.
 	issued atomic.Uint32
 	// extended are the tokens that were issued or used here. unshared are those that changed since the last report.
 	extended, unshared auth.Expiries
 	clock              auth.Clock
 	etcdserverpb.UnsafeAuthServer
+	gatewaypb.UnsafeTokensServer
 }
 
 // New returns a Guard. The caller must start Run, RunRounds, RunSharing and RunKeys.
@@ -143,6 +149,7 @@ func New(c Config, d Deps) *Guard {
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), wanted: make(chan struct{}, 1),
 	}
 	g.passKey = auth.NewKey(0)
+	g.streams = make(map[*string]context.CancelCauseFunc)
 	g.first = make(chan struct{})
 	g.endFirst = sync.OnceFunc(func() { close(g.first) })
 	g.next.Store(newRound())
@@ -244,6 +251,7 @@ func (g *Guard) keep(s *auth.State, epoch, storeEpoch uint64) *auth.State {
 	case sameEpoch && s.Version < has.Version, !sameEpoch && epoch != uint64(g.Edge.Epoch()):
 		return has
 	}
+	g.endStreamsLocked(has, s)
 	g.state.Store(s)
 	g.epoch.Store(epoch)
 	g.storeEpoch = storeEpoch
@@ -354,7 +362,8 @@ func (g *Guard) requireLevel(ctx context.Context, level level, need need) (conte
 		return ctx, err
 	}
 	if level == perRequest {
-		return g.openStream(ctx, s), nil
+		ctx = g.untilKeyReplaced(ctx)
+		return g.openStream(ctx, g.state.Load()), nil // s may have a key whose replacement has missed this stream
 	}
 	// A serializable read checks the copy even without auth, because its store or cache may be stale too. Other calls
 	// do so only if they have a token, because their store knows when auth has been enabled.

@@ -58,14 +58,18 @@ func (c *copyCluster) View() cluster.View {
 }
 
 func (c *copyCluster) Propose(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
-	if kind != logpb.Command_TOKEN_KEY {
+	if kind == logpb.Command_AUTH {
 		return c.members.Propose(ctx, kind, body)
 	}
 	c.proposals.Add(1)
 	if c.failing.Load() {
 		return nil, errors.New("no outcome")
 	}
-	c.now.Store(c.now.Load().WithKey(body))
+	next := c.now.Load().WithKey(body)
+	if kind == logpb.Command_TOKEN_KEY_REPLACE {
+		next.Revision++
+	}
+	c.now.Store(next)
 	return &storepb.Outcome{}, nil
 }
 
@@ -146,26 +150,23 @@ func TestKeyIsReplacedAfterTheLastUpgrade(t *testing.T) {
 		expectProposals(0)
 		early, _ := c.logIn(t.Context())
 		c.expectAll(early, t, nil)
-		open := c.g.openStream(early, c.first)
+		open, _ := c.g.CheckCaller(early, pb.Watch_Watch_FullMethodName)
 		waitingLock, _ := c.lock(t.Context())
 
 		c.unheard.Store(true)
 		c.oldest.Store(version.TokenKey)
 		expectProposals(0)
+		err := c.g.Watch(open, []byte("a"), nil)
+		if err != nil {
+			t.Errorf("an open stream before the replacement: %v", err)
+		}
 		c.unheard.Store(false)
 		expectProposals(1)
 		c.expectAll(early, t, errToken)
 		c.expectAll(waitingLock, t, nil)
 		newCopyCluster(t, c.first.Secret, version.TokenKey-1).expectAll(waitingLock, t, errToken)
-		err := c.g.Watch(open, []byte("a"), nil)
-		if err != nil {
-			t.Errorf("a stream from before the replacement: %v", err)
-		}
+		expectEnd(open, t, "a stream from before the replacement", rpc.ErrKeyReplaced)
 		_, _ = c.g.UserChangePassword(t.Context(), &pb.AuthUserChangePasswordRequest{Name: "alice"})
 		c.expectAll(waitingLock, t, errToken)
-		err = c.g.Watch(open, []byte("a"), nil)
-		if !errors.Is(err, errToken) {
-			t.Errorf("the same stream after a change of the password: %v", err)
-		}
 	})
 }

@@ -77,12 +77,14 @@ var levels = map[string]level{
 	"/v3electionpb.Election/Campaign": later,
 	"/v3electionpb.Election/Proclaim": later,
 	"/v3electionpb.Election/Leader":   later,
-	"/v3electionpb.Election/Observe":  later,
+	"/v3electionpb.Election/Observe":  perRequest,
 	"/v3electionpb.Election/Resign":   later,
 
 	"/quartet.gateway.v1.Overview/Get": admin,
 	"/quartet.gateway.v1.Load/Get":     admin,
 	"/quartet.gateway.v1.Usage/Get":    admin,
+
+	"/quartet.gateway.v1.Tokens/ReplaceKey": admin,
 
 	"/grpc.health.v1.Health/Check": open,
 	"/grpc.health.v1.Health/Watch": open,

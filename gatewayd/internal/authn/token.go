@@ -79,8 +79,8 @@ type stream struct {
 	opened   auth.Instant
 	admitted atomic.Bool // the token was found valid during the stream
 	login    *auth.User  // see loginOf
-	// inheritedKey has signed the token of a stream that was opened during an upgrade. It stays valid for this stream,
-	// because clientv3 does not log in again when the creation of a watcher fails.
+	// inheritedKey has signed the token of a stream that was opened during an upgrade. It stays valid until its
+	// replacement ends the stream, because clientv3 does not log in again when the creation of a watcher fails.
 	inheritedKey []byte
 }
 

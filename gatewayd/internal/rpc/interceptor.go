@@ -101,7 +101,7 @@ func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(co
 	defer cancel(nil)
 	defer e.streams.enter(cancel, leaderRequired)()
 	err := call(ctx)
-	if cause := context.Cause(ctx); cause == rpctypes.ErrGRPCNoLeader || cause == rpctypes.ErrGRPCStopped {
+	if cause := context.Cause(ctx); cause == rpctypes.ErrGRPCNoLeader || cause == rpctypes.ErrGRPCStopped || cause == ErrKeyReplaced {
 		return cause
 	}
 	return err

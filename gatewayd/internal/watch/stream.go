@@ -158,7 +158,8 @@ func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 		if r.denied == nil {
 			r.resume = s.resume(h, create)
 		}
-		return r, true
+		// A refusal would cancel the watcher, which the client can still create on its next stream.
+		return r, !errors.Is(context.Cause(s.rpc.Context()), rpc.ErrKeyReplaced)
 	}
 	if cancel := in.GetCancelRequest(); cancel != nil {
 		return request{stream: s, kind: canceled, id: cancel.WatchId}, true

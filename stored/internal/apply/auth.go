@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
@@ -88,11 +89,30 @@ func (m *Machine) applyAuth(body []byte) (result, error) {
 // is replayed after a forced recovery.
 func (m *Machine) applyTokenKey(key []byte) (result, error) {
 	if auth.KeyEpoch(key) > auth.KeyEpoch(m.state.Auth().Secret) {
-		next := m.state.Auth().WithKey(key)
-		m.row(row.AuthKey(row.AuthHead, ""), next.EncodeHead())
-		m.state.SetAuth(next) // gateways of all releases then load the whole state
+		m.setAuthHead(m.state.Auth().WithKey(key))
 	}
 	return result{}, nil
+}
+
+// applyTokenKeyReplace replaces the signing key at the request of root. The new auth revision outdates every caller whom
+// a gateway has authenticated with the old key.
+func (m *Machine) applyTokenKeyReplace(key []byte) (result, error) {
+	if !m.state.Auth().Enabled {
+		return refused(rpctypes.ErrGRPCAuthNotEnabled)
+	}
+	if len(key) == 0 {
+		return refused(errMalformedBody)
+	}
+	next := m.state.Auth().WithKey(key)
+	next.Revision++
+	m.setAuthHead(next)
+	return result{}, nil
+}
+
+// setAuthHead stores a state that has the same users and roles as the present one.
+func (m *Machine) setAuthHead(next *auth.State) {
+	m.row(row.AuthKey(row.AuthHead, ""), next.EncodeHead())
+	m.state.SetAuth(next) // gateways of all releases then load the whole state
 }
 
 // permitted returns why the caller may not run a command, or nil. A failed read refuses the command and sets m.failed.

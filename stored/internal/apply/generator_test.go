@@ -137,8 +137,8 @@ func (g *generator) batch() *logpb.Batch {
 		useV2(b)
 	}
 	if g.v2 && g.r.IntN(16) == 0 {
-		b.Needs = version.TokenKey
-		b.Commands[0].Kind = logpb.Command_TOKEN_KEY
+		b.Needs = version.TokenKeyReplace
+		b.Commands[0].Kind = []logpb.Command_Kind{logpb.Command_TOKEN_KEY, logpb.Command_TOKEN_KEY_REPLACE}[g.r.IntN(2)]
 		b.Commands[0].Body = auth.NewKey(g.r.Uint64N(8))
 	}
 	return b

@@ -101,6 +101,10 @@ var kinds = [...]kind{
 		protocol: version.TokenKey, permit: (*Machine).permitAdmin, apply: (*Machine).applyTokenKey, preview: previewNothing,
 		despiteNoSpace: true, despiteCorrupt: true,
 	},
+	logpb.Command_TOKEN_KEY_REPLACE: {
+		protocol: version.TokenKeyReplace, permit: (*Machine).permitAdmin, apply: (*Machine).applyTokenKeyReplace,
+		preview: (*Preview).changeRules, despiteNoSpace: true, despiteCorrupt: true,
+	},
 	logpb.Command_GATEWAY: {
 		protocol: 1, permit: permitAll, apply: (*Machine).applyGateway, preview: (*Preview).gateway,
 		despiteNoSpace: true, despiteCorrupt: true,
