@@ -47,7 +47,8 @@ const remedyEndpoint = "check that the gateway is running and reachable, and che
 // check checks the latency, the version and the clock of an endpoint that has been asked. It also reports whether the
 // endpoint responds at all.
 func (e *surveyed) check(ctx context.Context) ([]finding, bool) {
-	answer, endpoint := finding{Check: e.subject()}, e.endpoint
+	answer := finding{Check: e.subject()}
+	endpoint := e.endpoint
 	if !e.connected() {
 		answer.Result = e.err.Error()
 		return []finding{answer.or(true, remedyEndpoint)}, false

@@ -84,7 +84,8 @@ func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			serving, other := overviewOf("a", 1, 7, 2).serve(t), c.other.serve(t)
+			serving := overviewOf("a", 1, 7, 2).serve(t)
+			other := c.other.serve(t)
 			for _, endpoints := range []string{serving + "," + other, other + "," + serving} {
 				code, out := execute(t.Context(), "quartet", "status", endpoints)
 				out = strings.ReplaceAll(out, "\n  ", " ")
@@ -119,7 +120,8 @@ func TestEndpointThatCannotLogInWithoutALeaderIsCutOff(t *testing.T) {
 }
 
 func TestOnlySeveralEndpointsWithoutAQuorumLeadToTheRecovery(t *testing.T) {
-	first, second := overviewOf("a", 0, 0, 1, "quorum").serve(t), overviewOf("a", 0, 0, 1, "quorum").serve(t)
+	first := overviewOf("a", 0, 0, 1, "quorum").serve(t)
+	second := overviewOf("a", 0, 0, 1, "quorum").serve(t)
 	for endpoints, want := range map[string]bool{first: false, first + "," + second: true} {
 		_, out := execute(t.Context(), "quartet", "status", endpoints)
 		if strings.Contains(out, "troubleshooting.md") != want || strings.Contains(out, "is cut off") {

@@ -44,7 +44,8 @@ func TestFailingGatewayNamesTheCause(t *testing.T) {
 
 func TestCutOffGatewayClaimsNothingAboutTheOthers(t *testing.T) {
 	inBubble(t, 2, func(t *testing.T, c *testCluster) {
-		g, other := c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1"))
+		g := c.gateway(t, pinnedTo("m0"))
+		other := c.gateway(t, pinnedTo("m1"))
 		later := func() *gatewaypb.Cluster {
 			time.Sleep(20 * time.Second)
 			summary, err := gatewaypb.NewOverviewClient(g.conn(t)).Get(testContext(t), &gatewaypb.GetRequest{})

@@ -43,7 +43,8 @@ func TestNoAdviceCanSplitACluster(t *testing.T) {
 			}
 		}
 		text := advice(votersIn(letters))
-		quorum, running := len(letters)/2+1, strings.Count(letters, "r")
+		quorum := len(letters)/2 + 1
+		running := strings.Count(letters, "r")
 		if (text == "") != (running == 0 || running >= quorum) {
 			t.Errorf("%s gets the advice %q", letters, text)
 		}
