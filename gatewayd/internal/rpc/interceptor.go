@@ -101,7 +101,8 @@ func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(co
 	defer cancel(nil)
 	defer e.streams.enter(cancel, leaderRequired)()
 	err := call(ctx)
-	if cause := context.Cause(ctx); cause == rpctypes.ErrGRPCNoLeader || cause == rpctypes.ErrGRPCStopped || cause == ErrKeyReplaced {
+	cause := context.Cause(ctx)
+	if cause == rpctypes.ErrGRPCNoLeader || cause == rpctypes.ErrGRPCStopped || cause == ErrKeyReplaced {
 		return cause
 	}
 	return err
