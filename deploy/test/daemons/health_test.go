@@ -81,11 +81,12 @@ func TestURLOfARemovedMemberMovesToNoOtherMember(t *testing.T) {
 		}).client(t)
 		eventually(t, "the member is listed", func() bool { return slices.Contains(listed(t, other, c.members[1].id).ClientURLs, url) })
 		c.remove(t, 1)
-		eventually(t, "the gateway rebinds", func() bool { return boundMember(t, own) != c.members[1].id })
-		time.Sleep(time.Second) // the gateway registers again
-		substitute := boundMember(t, own)
-		if got := slices.Concat(listed(t, other, substitute).ClientURLs, listed(t, own, substitute).ClientURLs); slices.Contains(got, url) {
-			t.Errorf("another member is listed with %v", got)
+		time.Sleep(time.Minute) // the gateway registers again
+		for _, m := range []*member{c.members[0], c.members[2]} {
+			got := slices.Concat(listed(t, other, m.id).ClientURLs, listed(t, own, m.id).ClientURLs)
+			if slices.Contains(got, url) {
+				t.Errorf("another member is listed with %v", got)
+			}
 		}
 		c.rejoin(t, 1)
 		eventually(t, "the replacement has the URL", func() bool { return slices.Contains(listed(t, other, c.members[1].id).GetClientURLs(), url) })

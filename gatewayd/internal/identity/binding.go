@@ -40,26 +40,21 @@ func NewBinding(s Selector, e *rpc.Edge, r *store.Reader, electionTimeout time.D
 // Member returns the ID of the member that the gateway is bound to.
 func (b *Binding) Member() uint64 { return b.edge.Identity().MemberID }
 
-// Row returns a new copy of the gateway's entry in the list of gateways. A gateway inside a member lists its URLs only
-// with that member. They belong to the member's machine, which may be deleted as soon as the member is removed.
+// Row returns a new copy of the gateway's entry in the list of gateways.
 func (b *Binding) Row() *logpb.Gateway {
-	g, member := b.selector.Gateway, b.Member()
-	if g.Member == Local && member != b.selector.Directory.View().Local {
-		g.ClientURLs = nil
-	}
+	g := b.selector.Gateway
 	return &logpb.Gateway{
-		Name: g.Name, Member: member, ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
+		Name: g.Name, Member: b.Member(), ClientUrls: slices.Clone(g.ClientURLs), Pinned: g.Member != "", Fallback: g.Fallback, Separate: g.Separate,
 		Settings: *cmp.Or(b.settings.Load(), &g.Settings),
 	}
 }
 
-// Run rebinds the gateway when its member is removed, when the configured member is a voter again, or when a voter
-// has too few gateways. It returns ctx's error when ctx ends.
+// Run rebinds the gateway in the cases that the package comment lists. It returns ctx's error when ctx ends.
 func (b *Binding) Run(ctx context.Context) error {
 	directory := b.selector.Directory
 	for {
 		changed := directory.Changed()
-		if view := directory.View(); view.Leader != 0 && b.mustRebind(view) {
+		if b.mustRebind(directory.View()) {
 			id, err := b.selector.reselect(ctx)
 			if err != nil {
 				return err
@@ -78,9 +73,16 @@ func (b *Binding) Run(ctx context.Context) error {
 }
 
 // mustRebind reports whether the gateway's member was removed, or is a substitute for a configured member that
-// is now a voter.
+// is now a voter. A gateway inside a member takes no substitute, and rebinds only when its member has a new ID.
 func (b *Binding) mustRebind(view cluster.View) bool {
 	configured := b.selector.Gateway.Member
+	if configured == Local {
+		_, listed := view.Member(view.Local)
+		return listed && view.Local != b.Member()
+	}
+	if view.Leader == 0 { // the membership may be incomplete
+		return false
+	}
 	current, exists := view.Member(b.Member())
 	if !exists || configured == "" || current.Name == configured {
 		return !exists

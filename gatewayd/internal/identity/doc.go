@@ -7,12 +7,15 @@
 //
 // At startup, Selector selects the configured member, or else the reachable voter with the fewest gateways. If a
 // cluster with a leader lacks the configured member for memberPatience, Selector selects another member.
-// Binding rebinds a running gateway in three cases:
+// Binding rebinds a running separate gateway in three cases:
 //
 //   - The gateway's member is removed.
 //   - The configured member is a voter again.
 //   - No member is configured, and the gateway's member has at least two gateways more than a reachable
 //     voter. Binding checks for this case in each round of package fleet.
+//
+// A gateway inside a member is bound to no other member. It keeps the ID of a member that is removed, and takes the new
+// ID as soon as the member has replaced itself.
 //
 // # Registration
 //

@@ -17,7 +17,7 @@ const (
 	// selectRetry is the pause between attempts to select a member.
 	selectRetry = 200 * time.Millisecond
 	// memberPatience is how long a cluster with a leader may lack the configured member, which may be joining or
-	// may have been removed. After that, any member is selected.
+	// may have been removed. After that, a separate gateway selects any member.
 	memberPatience = 10 * time.Second
 	// reachPatience is how long a gateway without a configured member waits for every voter to become reachable.
 	reachPatience = time.Second
@@ -46,16 +46,17 @@ func (s Selector) Select(ctx context.Context) (rpc.Identity, error) {
 	return s.await(ctx, s.Gateway.Member)
 }
 
-// reselect is Select for a running gateway. It does not wait for a configured member that is missing.
+// reselect is Select for a running gateway. It waits for a missing member only if that is the local one.
 func (s Selector) reselect(ctx context.Context) (rpc.Identity, error) {
 	wanted := s.Gateway.Member
-	if _, err := Choose(s.Directory.View(), nil, s.Gateway.Name, wanted); err != nil {
+	_, err := Choose(s.Directory.View(), nil, s.Gateway.Name, wanted)
+	if err != nil && wanted != Local {
 		wanted = ""
 	}
 	return s.await(ctx, wanted)
 }
 
-// await waits for the wanted member, or for any member if wanted is empty.
+// await waits for the wanted member. It takes any voter if wanted is empty, or if a member other than Local stays missing.
 func (s Selector) await(ctx context.Context, wanted string) (rpc.Identity, error) {
 	logged := ""
 	var missing, listed time.Time // since when the member is missing, and since when any member is listed
@@ -76,7 +77,7 @@ func (s Selector) await(ctx context.Context, wanted string) (rpc.Identity, error
 				s.Log.Warn("binding to a member failed; retrying", "err", err)
 			}
 			switch {
-			case view.Leader == 0:
+			case view.Leader == 0, wanted == Local:
 				missing = time.Time{}
 			case missing.IsZero():
 				missing = time.Now()

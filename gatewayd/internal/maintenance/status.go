@@ -49,7 +49,7 @@ func (s *Server) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) (*et
 	return resp, nil
 }
 
-// fill takes over what the two daemons said, either of which may be nil.
+// fill completes resp from the statuses of the member's consensusd and store. Either status may be nil.
 func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.Status, kept *storepb.Status) {
 	view := s.Directory.View()
 	id := s.Edge.Identity().MemberID
@@ -80,7 +80,13 @@ func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.St
 		resp.Errors = append(resp.Errors, "the store is fenced, and its log gives the cause; if no other member has a healthy store, "+
 			"stop the member and run quartet store salvage, or restore a snapshot")
 	}
-	revision := max(kept.GetRevision(), s.Edge.Floor.Revision())
+	// A store's status can lag behind its responses. But the gateway of a member may have its highest revision from another
+	// member's store, and operators compare this field to find the member with the latest data.
+	revision := kept.GetRevision()
+	serves := kept != nil && !kept.Filling && kept.Fenced == "" && !view.StoreEjected(id)
+	if serves || view.Local == 0 {
+		revision = max(revision, s.Edge.Floor.Revision())
+	}
 	resp.Header = s.Edge.Header(revision, max(ordered.GetTerm(), uint64(view.Term)))
 	resp.RaftTerm = resp.Header.RaftTerm
 	if resp.Leader == 0 {
