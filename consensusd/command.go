@@ -4,10 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/socket"
@@ -77,4 +80,32 @@ func (s standalone) Run(ctx context.Context) error {
 			"with the same N and B, and start its consensusd on DIR/consensus and its stored on DIR/store", err)
 	}
 	return err
+}
+
+// readyPause is the pause between two checks of Ready.
+const readyPause = 50 * time.Millisecond
+
+// Ready returns when the member votes or was added as a learner, and fails only when ctx ends. With SelfHeal, a leader must
+// have accepted the log, because the member may still replace itself before that.
+//
+// The start timeout is extended only after the local store has connected. A store whose unit waits for this daemon would
+// otherwise never start, and the promotion needs the store.
+func (s standalone) Ready(ctx context.Context) error {
+	for {
+		in := s.current.Load()
+		if in != nil {
+			st, _ := in.node.Observe()
+			pending := membership.List(st.Members).Find(st.MemberId).GetPendingVoter()
+			if !pending && (!s.cfg.SelfHeal || !st.Unconfirmed) {
+				return nil
+			}
+			if st.Leader != 0 && in.metStore.Load() {
+				daemon.ExtendStart(ctx)
+			}
+		}
+		err := clock.Sleep(ctx, readyPause)
+		if err != nil {
+			return err
+		}
+	}
 }

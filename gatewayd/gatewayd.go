@@ -51,7 +51,7 @@ const MemberMetric = metrics.MemberInfo
 // RootPasswordVariable is the environment variable with which Bitnami's image of etcd enables auth.
 const RootPasswordVariable = "ETCD_ROOT_PASSWORD"
 
-// WaitingHeader marks an HTTP response whose body says why the gateway's members wait for a Raft log.
+// WaitingHeader marks an HTTP response whose body says why the gateway serves no clients yet.
 const WaitingHeader = httpapi.WaitingHeader
 
 // LocalMember, as Config.Member, binds the gateway to the member at Config.LocalConsensus, also after that
@@ -212,8 +212,8 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	return daemon.RunStages(ctx, stages...)
 }
 
-// Ready returns when a linearizable read works, or with the last error when ctx
-// ends.
+// Ready returns when a linearizable read works, or with the last error when ctx ends. With Config.Member, it also waits
+// until that member's store has caught up and the member votes, unless it was added as a learner.
 func (g *Gatewayd) Ready(ctx context.Context) error {
 	select {
 	case <-g.serving:

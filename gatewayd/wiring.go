@@ -151,7 +151,7 @@ func wireExchange(c Config, d Deps, s services, edge *rpc.Edge, binding *identit
 	shedder := &shed.Shedder{
 		Name: self.Name, Separate: self.Separate, ConnectionAge: c.ConnectionAgeMax, Fleet: s.fleet,
 		Watches: shed.Streams{Load: s.watch.Watchers, Shed: s.watch.Shed}, KeepAlives: shed.Streams{Load: s.lease.Streams, Shed: s.lease.Shed},
-		Serves: s.health.ReachesQuorum, Connections: edge.Connections.Load, UnreachableNATS: changes.UnreachableNATS, Log: d.Log,
+		Serves: s.health.Serves, Connections: edge.Connections.Load, UnreachableNATS: changes.UnreachableNATS, Log: d.Log,
 	}
 	state := func() *storepb.GatewayState {
 		state := shedder.State()

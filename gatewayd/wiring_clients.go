@@ -33,7 +33,7 @@ type clientSide struct {
 	codec  codec.Codec
 	// background runs beside the change feed.
 	background daemon.Stage
-	// ready returns when users and roles are loaded and a linearizable read succeeds.
+	// ready implements Gatewayd.Ready.
 	ready func(context.Context) error
 }
 
@@ -56,8 +56,8 @@ func newStandby(c Config, d Deps, listeners *server.Listeners) server.Standby {
 	return server.Standby{Listeners: listeners, CORS: c.CORS, HostWhitelist: c.HostWhitelist, Gatherer: d.Gatherer}
 }
 
-// wireClients attaches the gRPC services and the HTTP routes to the listeners. The first client waits until the initial
-// password is applied and waitRegistered has returned.
+// wireClients attaches the gRPC services and the HTTP routes to the listeners. The first client waits until a new member
+// votes, the initial password is applied and waitRegistered has returned.
 func wireClients(c Config, d Deps, listeners *server.Listeners, b backend, s services, edge *rpc.Edge,
 	waitRegistered func(context.Context),
 ) (clientSide, error) {
@@ -71,15 +71,6 @@ func wireClients(c Config, d Deps, listeners *server.Listeners, b backend, s ser
 		return clientSide{}, err
 	}
 	side.server = srv
-	authEnabled := make(chan struct{})
-	srv.Prepare = func(ctx context.Context) error {
-		err := s.auth.ApplyInitial(ctx, c.initialPassword(), newStandby(c, d, listeners).Run)
-		if err == nil {
-			close(authEnabled)
-			waitRegistered(ctx)
-		}
-		return err
-	}
 	srv.OnStop = s.health.Server.Shutdown
 	registerServices(srv, s)
 	locks.Register(srv, locks.Deps{Conn: srv.Conn(), Identity: s.auth.Pass, UntilStop: edge.UntilStop})
@@ -90,15 +81,32 @@ func wireClients(c Config, d Deps, listeners *server.Listeners, b backend, s ser
 		AwaitLessor: b.renewer.AwaitPrimary, Configured: c.Member, InMember: c.Member == LocalMember, Overview: s.overview,
 	}
 	s.overview.Read = checks.Read
+	prepared, standby := make(chan struct{}), newStandby(c, d, listeners)
+	srv.Prepare = func(ctx context.Context) error {
+		err := checks.AwaitFirstVote(ctx, standby.Run)
+		if err == nil {
+			err = s.auth.ApplyInitial(ctx, c.initialPassword(), standby.Run)
+		}
+		if err == nil {
+			s.health.Accept()
+			close(prepared)
+			waitRegistered(ctx)
+		}
+		return err
+	}
 	side.ready = func(ctx context.Context) error {
-		for _, step := range []<-chan struct{}{s.auth.Loaded(), authEnabled} {
+		err := checks.AwaitReady(ctx, c.ElectionTimeout/10)
+		if err != nil {
+			return err
+		}
+		for _, step := range []<-chan struct{}{s.auth.Loaded(), prepared} {
 			select {
 			case <-step:
 			case <-ctx.Done():
 				return fmt.Errorf("users and roles have not been loaded from a store yet: %w", ctx.Err())
 			}
 		}
-		return checks.AwaitRead(ctx, c.ElectionTimeout/10)
+		return nil
 	}
 	api, probes, err := newHTTPHandlers(c, d, srv.Conn(), checks, s.auth, s.unsent)
 	if err != nil {

@@ -26,7 +26,7 @@ import (
 type Member struct {
 	// Run runs the daemons until its context ends.
 	Run func(context.Context) error
-	// Ready returns when a linearizable read works.
+	// Ready returns when a linearizable read works, the store has caught up, and the member votes or was added as a learner.
 	Ready func(context.Context) error
 }
 

@@ -105,6 +105,7 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 	defer cancel()
 	notifier := daemon.NewNotifier(ctx, log)
 	defer notifier.Stopping()
+	ctx = notifier.Context(ctx)
 	for _, f := range c.WithoutEffect {
 		log.Info("flag has no effect", "flag", f)
 	}
@@ -169,7 +170,7 @@ func logReady(log *slog.Logger, urls []string) {
 	}
 }
 
-// runOpenMember runs a member, and calls ready when it serves clients. The wait for a quorum has no limit.
+// runOpenMember runs a member, and calls ready when the member is ready. The wait for a quorum has no limit.
 func runOpenMember(ctx context.Context, member *allinone.Member, ready func()) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return member.Run(ctx) })

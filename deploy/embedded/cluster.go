@@ -57,8 +57,8 @@ type Cluster struct {
 	members []*member // nil after Close
 }
 
-// Start returns when every member serves linearizable reads. Unless auth is enabled, it also waits up to 30 seconds until
-// all members vote. ctx bounds only these waits. The caller must call Close.
+// Start returns when every member votes and serves linearizable reads. Unless auth is enabled, it also waits up to 30 seconds
+// until each member knows that the others vote. ctx bounds only these waits. The caller must call Close.
 func Start(ctx context.Context, config Config) (*Cluster, error) {
 	if err := config.complete(); err != nil {
 		return nil, err

@@ -200,7 +200,7 @@ func run(ctx context.Context, log *slog.Logger, p process, build func(Env) (Serv
 			return err
 		}
 		g.Go(func() error {
-			if waiter, ok := svc.(readyWaiter); !ok || waiter.Ready(ctx) == nil {
+			if waiter, ok := svc.(readyWaiter); !ok || waiter.Ready(notifier.Context(ctx)) == nil {
 				notifier.Ready()
 			}
 			return nil

@@ -38,6 +38,9 @@ func (w *world) startMonitors() {
 		if w.settings.Auth {
 			go w.monitorAuth(m)
 		}
+		if m.runs == runsMember {
+			go repeat(monitorPause, func(ctx context.Context) { w.checkEndpoint(ctx, m, client) })
+		}
 		if w.settings.Inherit && !w.settings.Split {
 			go repeat(callWithin, func(ctx context.Context) { w.checkLimit(ctx, m, client) })
 		}
@@ -77,6 +80,32 @@ func (w *world) checkReadiness(ctx context.Context, m *machine) {
 	if after, err := w.status(ctx, m); err == nil && after.Process == before.Process && after.MemberId == before.MemberId &&
 		!votes(after) && !slices.Contains(after.Removed, after.MemberId) {
 		w.fail("%s is ready, but does not vote: %v", m, after)
+	}
+}
+
+// checkEndpoint fails if the endpoint of a compact member responds with another member's ID. Without self-healing, it also
+// fails if a member serves before its first vote.
+func (w *world) checkEndpoint(ctx context.Context, m *machine, client *clientv3.Client) {
+	before, err := w.status(ctx, m)
+	if err != nil {
+		return
+	}
+	resp, err := client.Get(ctx, canary, clientv3.WithSerializable())
+	if err != nil {
+		return
+	}
+	after, err := w.status(ctx, m)
+	if err != nil || after.Process != before.Process {
+		return
+	}
+	for _, row := range after.Members {
+		switch {
+		case row.Id != resp.Header.MemberId:
+		case row.Id != after.MemberId && row.Name != "" && row.Name != m.name:
+			w.fail("%s responds with the ID of %s", m, row.Name)
+		case row.PendingVoter && !w.settings.SelfHeal:
+			w.fail("%s serves before its first vote: %v", m, after)
+		}
 	}
 }
 

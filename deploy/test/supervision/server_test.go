@@ -77,13 +77,28 @@ func (s *server) kill() {
 	_ = s.cmd.Wait()
 }
 
-// expect fails unless the next notification is state.
+// extension begins a notification that extends the start timeout. A busy machine can cause one in any test.
+const extension = "EXTEND_TIMEOUT_USEC="
+
+// next returns the next notification that arrives before the deadline.
+func (s *server) next(deadline time.Time) (string, error) {
+	must(s.t, s.notify.SetReadDeadline(deadline))
+	message := make([]byte, 100)
+	n, err := s.notify.Read(message)
+	return string(message[:max(n, 0)]), err
+}
+
+// expect fails unless the next notification is state. It skips extensions, unless state is extension.
 func (s *server) expect(state string) {
 	s.t.Helper()
-	must(s.t, s.notify.SetReadDeadline(time.Now().Add(patience)))
-	message := make([]byte, 100)
-	if n, err := s.notify.Read(message); err != nil || string(message[:n]) != state {
-		s.t.Fatalf("got %q (%v), want %s; output:\n%s", message[:max(n, 0)], err, state, read(s.t, s.output))
+	for deadline := time.Now().Add(patience); ; {
+		got, err := s.next(deadline)
+		if got == state || (state == extension && strings.HasPrefix(got, extension)) {
+			return
+		}
+		if !strings.HasPrefix(got, extension) {
+			s.t.Fatalf("got %q (%v), want %s; output:\n%s", got, err, state, read(s.t, s.output))
+		}
 	}
 }
 

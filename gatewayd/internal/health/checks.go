@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -15,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -49,15 +51,47 @@ func (h *Checks) Read(ctx context.Context, serializable bool) (at logid.ID, err 
 	return at, err
 }
 
-// AwaitRead returns when a linearizable read succeeds, or with the last error when ctx ends.
-func (h *Checks) AwaitRead(ctx context.Context, retry time.Duration) error {
+// AwaitReady returns when a linearizable read succeeds and the configured member has caught up, or with the last error when
+// ctx ends. While only the member is missing, it extends the start timeout, because a copy of the data can take hours.
+func (h *Checks) AwaitReady(ctx context.Context, retry time.Duration) error {
 	for {
-		_, err := h.Read(ctx, false)
-		if err == nil {
-			return nil
+		at, err := h.Read(ctx, false)
+		if err != nil {
+			err = fmt.Errorf("no linearizable read has succeeded yet: %w", err)
+		} else {
+			err = h.CaughtUp(ctx, at)
+			if err == nil {
+				return nil
+			}
+			daemon.ExtendStart(ctx)
 		}
 		if clock.Sleep(ctx, retry) != nil {
-			return fmt.Errorf("no linearizable read has succeeded yet: %w", err)
+			return err
+		}
+	}
+}
+
+// AwaitFirstVote waits while the configured member is a new voter that does not vote yet, and runs standBy during that time.
+// A member that has replaced itself is not new. AwaitFirstVote fails only when ctx ends.
+func (h *Checks) AwaitFirstVote(ctx context.Context, standBy func(ctx context.Context, reason string)) error {
+	var standby sync.WaitGroup
+	defer standby.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	standby.Go(func() {
+		standBy(ctx, "the member is new and does not vote yet; quartet status at another member shows what it waits for")
+	})
+	for {
+		changed := h.Directory.Changed()
+		m := h.configuredMember()
+		removed := h.InMember && m.Member == nil // the member exits, or joins again
+		if !removed && (!awaitsVote(m) || len(m.GetReplaced()) > 0) {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }
@@ -152,19 +186,33 @@ func (h *Checks) CaughtUp(ctx context.Context, at logid.ID) error {
 	return err
 }
 
-// configuredVoter returns the ID of the configured member, or an error if that member does not vote.
+// configuredVoter returns the ID of the configured member, or an error if that member is unreachable or awaits its vote.
 func (h *Checks) configuredVoter() (uint64, error) {
-	view := h.Directory.View()
-	id, _ := identity.Choose(view, nil, "", h.Configured) // no member has the ID 0
-	m, _ := view.Member(id)
+	m := h.configuredMember()
 	if !m.Reachable {
 		return 0, errors.New("the member has no usable Raft log, or its consensusd does not respond")
 	}
-	// The member must know of its promotion too, because a learner does not campaign.
-	if m.PendingVoter || (m.Status.GetRole() == consensuspb.Status_LEARNER && !m.Learner) {
+	if awaitsVote(m) {
 		return 0, errors.New("the member does not vote yet")
 	}
-	return id, nil
+	return m.Id, nil
+}
+
+// configuredMember returns the zero Member if no member is configured, or if the cluster lacks that member.
+func (h *Checks) configuredMember() cluster.Member {
+	if h.Configured == "" {
+		return cluster.Member{}
+	}
+	view := h.Directory.View()
+	id, _ := identity.Choose(view, nil, "", h.Configured) // no member has the ID 0
+	m, _ := view.Member(id)
+	return m
+}
+
+// awaitsVote reports whether clients know m as a voter although it is still a Raft learner. The member must know of its
+// promotion too, because a learner does not campaign.
+func awaitsVote(m cluster.Member) bool {
+	return m.GetPendingVoter() || (m.Status.GetRole() == consensuspb.Status_LEARNER && !m.Learner)
 }
 
 // HasLeader implements httpapi.Checker.

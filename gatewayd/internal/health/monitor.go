@@ -53,6 +53,9 @@ type Monitor struct {
 	config Config
 	latest atomic.Pointer[confirmation] // has no time before the first read index
 	quorum atomic.Bool
+	// accepting is set by Accept, which also wakes Run.
+	accepting atomic.Bool
+	wake      chan struct{}
 
 	// Only Run uses these fields.
 	serving      bool
@@ -61,7 +64,7 @@ type Monitor struct {
 
 // NewMonitor returns a Monitor whose status is NOT_SERVING.
 func NewMonitor(c Config) *Monitor {
-	m := &Monitor{Server: grpchealth.NewServer(), config: c}
+	m := &Monitor{Server: grpchealth.NewServer(), config: c, wake: make(chan struct{}, 1)}
 	m.Server.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 	m.latest.Store(&confirmation{replaced: make(chan struct{})})
 	return m
@@ -70,13 +73,23 @@ func NewMonitor(c Config) *Monitor {
 // ReachesQuorum returns the result of the latest check.
 func (m *Monitor) ReachesQuorum() bool { return m.quorum.Load() }
 
-// Run checks the quorum once per period until ctx ends, and returns its error.
+// Accept records that the gateway accepts clients. The status stays NOT_SERVING before this call.
+func (m *Monitor) Accept() {
+	m.accepting.Store(true)
+	clock.Wake(m.wake)
+}
+
+// Serves reports whether the gateway accepts clients and reaches a quorum.
+func (m *Monitor) Serves() bool { return m.accepting.Load() && m.ReachesQuorum() }
+
+// Run checks the quorum once per period, and after Accept, until ctx ends, and returns its error.
 func (m *Monitor) Run(ctx context.Context) error {
 	for {
 		next := clock.Next(m.config.Period) // aligned, so that one heartbeat round of the leader serves many gateways
 		m.check(ctx)
 		select {
 		case <-next:
+		case <-m.wake:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -121,7 +134,7 @@ func (m *Monitor) record(ctx context.Context, quorum bool) {
 	if ctx.Err() != nil {
 		return
 	}
-	serving := quorum || (m.serving && m.config.InMember)
+	serving := (quorum && m.accepting.Load()) || (m.serving && m.config.InMember)
 	if serving != m.serving {
 		m.serving = serving
 		status := healthpb.HealthCheckResponse_NOT_SERVING

@@ -5,10 +5,10 @@ import (
 	"net/http"
 )
 
-// WaitingHeader marks a response whose body says why the gateway has no member to bind to.
+// WaitingHeader marks a response whose body says why the gateway serves no clients yet.
 const WaitingHeader = "Quartet-Waiting"
 
-// NewStandby returns the routes of a gateway whose members wait for a Raft log. The liveness probes succeed, because
+// NewStandby returns the routes of a gateway that waits before its first client. The liveness probes succeed, because
 // a restart would not end the wait. /metrics is served unless metrics is nil. Any other request fails with the reason.
 func NewStandby(c Config, metrics http.Handler, reason func() string) http.Handler {
 	mux := http.NewServeMux()
