@@ -87,8 +87,8 @@ func TestGatewayInsideAMemberDescribesNoOtherMember(t *testing.T) {
 			if put.Header.MemberId != c.members[1].id || status.Header.MemberId != c.members[1].id {
 				t.Errorf("%s: the IDs are %x and %x, want %x", state, put.Header.MemberId, status.Header.MemberId, c.members[1].id)
 			}
-			if status.Header.Revision >= put.Header.Revision {
-				t.Errorf("%s: the status has the revision of another store: %v", state, status)
+			if status.Header.Revision != 1 {
+				t.Errorf("%s: the status does not have the revision of an empty store: %v", state, status)
 			}
 		}
 		c.members[1].stop()

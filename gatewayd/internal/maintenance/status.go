@@ -82,7 +82,7 @@ func (s *Server) fill(resp *etcdserverpb.StatusResponse, ordered *consensuspb.St
 	}
 	// A store's status can lag behind its responses. But the gateway of a member may have its highest revision from another
 	// member's store, and operators compare this field to find the member with the latest data.
-	revision := kept.GetRevision()
+	revision := max(kept.GetRevision(), 1) // the revision of an empty store; etcd never reports 0
 	serves := kept != nil && !kept.Filling && kept.Fenced == "" && !view.StoreEjected(id)
 	if serves || view.Local == 0 {
 		revision = max(revision, s.Edge.Floor.Revision())
