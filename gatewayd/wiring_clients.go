@@ -81,7 +81,8 @@ func wireClients(c Config, d Deps, listeners *server.Listeners, b backend, s ser
 		AwaitLessor: b.renewer.AwaitPrimary, Configured: c.Member, InMember: c.Member == LocalMember, Overview: s.overview,
 	}
 	s.overview.Read = checks.Read
-	prepared, standby := make(chan struct{}), newStandby(c, d, listeners)
+	prepared := make(chan struct{})
+	standby := newStandby(c, d, listeners)
 	srv.Prepare = func(ctx context.Context) error {
 		err := checks.AwaitFirstVote(ctx, standby.Run)
 		if err == nil {

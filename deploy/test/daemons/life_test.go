@@ -19,7 +19,9 @@ const longWait = 30 * time.Second
 // inside configures the gateway of a member.
 func inside(i int) func(*gatewayd.Config) {
 	return func(c *gatewayd.Config) {
-		c.Name, c.Member, c.LocalConsensus = "inside", gatewayd.LocalMember, address(i)
+		c.Name = "inside"
+		c.Member = gatewayd.LocalMember
+		c.LocalConsensus = address(i)
 	}
 }
 

@@ -312,7 +312,8 @@ func TestChecksDuringAMembersLife(t *testing.T) {
 // walkThroughLife grows a cluster by a learner and by a voter, and compares each stage with its row.
 func walkThroughLife(t *testing.T, rows map[string][]string, command ...string) {
 	c := newGrowing(t, command...)
-	first, columns := c.members[0], rows["Stage"]
+	first := c.members[0]
+	columns := rows["Stage"]
 	delete(rows, "Stage")
 	reach := func(stage string, m *joiner) {
 		t.Helper()
@@ -426,8 +427,11 @@ func TestSeparateDaemonsOfANewVoterWaitForItsVote(t *testing.T) {
 	t.Parallel()
 	c := newGrowing(t, program, "member")
 	port := freePorts(t, 5)
-	listen, store, lease := ports.Loopback(port), ports.Loopback(port+1), ports.Loopback(port+2)
-	peerURL, seed := "http://"+c.links.to(listen), c.members[0].peerURL
+	listen := ports.Loopback(port)
+	store := ports.Loopback(port + 1)
+	lease := ports.Loopback(port + 2)
+	peerURL := "http://" + c.links.to(listen)
+	seed := c.members[0].peerURL
 	c.retry("member add", c.members[0], func(ctx context.Context, client *clientv3.Client) error {
 		_, err := client.MemberAdd(ctx, []string{peerURL})
 		return err
@@ -443,4 +447,27 @@ func TestSeparateDaemonsOfANewVoterWaitForItsVote(t *testing.T) {
 	c.links.held.Store(false)
 	consensusd.expect("READY=1")
 	bound.expect("READY=1")
+}
+
+// A log that no leader has accepted may be a rolled-back one, which the member then replaces.
+func TestSelfHealingConsensusdWithoutALeaderIsNotReady(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
+	c := newGrowing(t, program, "member", "--self-heal")
+	first := c.members[0]
+	second := c.plan("existing")
+	c.start(second)
+	second.expect("READY=1")
+	first.kill()
+	second.kill()
+	for _, dir := range []string{"empty", filepath.Join(second.name, "consensus")} {
+		s := start(t, c.dir, program, "consensusd", "--listen="+ports.Loopback(freePorts(t, 1)), "--self-heal", "--name=m1", "--data-dir="+dir,
+			"--member=name=m0,peer="+first.peerURL, "--member=name=m1,peer="+second.peerURL)
+		s.waitForOutput("msg=serving")
+		message, err := s.next(time.Now().Add(checkMax))
+		if err == nil {
+			t.Errorf("%s: got %q", dir, message)
+		}
+		stop(s)
+	}
 }
