@@ -41,8 +41,13 @@ func answering(ctx context.Context, client *clientv3.Client) (string, error) {
 	return "", failed
 }
 
-// remedyEndpoint is the next step for an endpoint that returns no overview.
-const remedyEndpoint = "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"
+// remedy returns the next step for an endpoint that returns no overview.
+func (e *surveyed) remedy() string {
+	if e.waits {
+		return "keep it running; it serves by itself when the named cause is removed"
+	}
+	return "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"
+}
 
 // check checks the latency, the version and the clock of an endpoint that has been asked. It also reports whether the
 // endpoint responds at all.
@@ -51,7 +56,7 @@ func (e *surveyed) check(ctx context.Context) ([]finding, bool) {
 	endpoint := e.endpoint
 	if !e.connected() {
 		answer.Result = e.err.Error()
-		return []finding{answer.or(true, remedyEndpoint)}, false
+		return []finding{answer.or(true, e.remedy())}, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, endpointWithin)
 	defer cancel()
@@ -63,7 +68,7 @@ func (e *surveyed) check(ctx context.Context) ([]finding, bool) {
 	status, err := e.client.Status(ctx, endpoint)
 	if err != nil {
 		answer.Result = cmp.Or(unreached, err).Error()
-		return []finding{answer.or(true, remedyEndpoint)}, unreached == nil
+		return []finding{answer.or(true, e.remedy())}, unreached == nil
 	}
 	answer.Result = fmt.Sprintf("responds in %v", time.Since(begin).Round(10*time.Microsecond))
 	all := []finding{

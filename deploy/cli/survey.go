@@ -42,6 +42,7 @@ type surveyed struct {
 	client   *clientv3.Client // nil until the login has succeeded
 	cluster  *gatewaypb.Cluster
 	err      error // set if cluster is nil
+	waits    bool  // err is the reason why the endpoint serves no clients yet
 }
 
 // newSurvey returns a survey of the endpoints in flags, which the caller must close.
@@ -94,7 +95,8 @@ func (e *surveyed) ask(ctx context.Context) {
 	e.cluster = nil
 	if !e.connected() {
 		e.err = checkWaiting(e.config)
-		if e.err != nil {
+		e.waits = e.err != nil
+		if e.waits {
 			return
 		}
 	}
@@ -204,7 +206,7 @@ func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
 	case e.cluster == nil && quorum && strings.Contains(e.err.Error(), noLeaderReason): // a login needs a quorum
 		return cutOff
 	case e.cluster == nil:
-		return &gatewaypb.Finding{Severity: "ticket", Kind: "endpoint", Detail: e.err.Error(), Remedy: remedyEndpoint}
+		return &gatewaypb.Finding{Severity: "ticket", Kind: "endpoint", Detail: e.err.Error(), Remedy: e.remedy()}
 	case e.cluster.Id != best.cluster.Id || historyOf(e.cluster).Differs(historyOf(best.cluster)):
 		return &gatewaypb.Finding{
 			Severity: "page", Kind: "history",

@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
@@ -116,6 +117,20 @@ func TestEndpointThatCannotLogInWithoutALeaderIsCutOff(t *testing.T) {
 	f := other.compare(serving)
 	if strings.Contains(other.err.Error(), "--cacert") || !strings.Contains(f.GetDetail(), "is cut off") {
 		t.Errorf("the error is %v, and the finding %v", other.err, f)
+	}
+}
+
+func TestWaitingEndpointDoesNotBlameTheFlags(t *testing.T) {
+	waiting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set(gatewayd.WaitingHeader, "true")
+		http.Error(w, "joining", http.StatusServiceUnavailable)
+	}))
+	defer waiting.Close()
+	e := &surveyed{endpoint: "new", config: clientv3.Config{Endpoints: []string{waiting.URL}}}
+	e.ask(t.Context())
+	f := e.compare(&surveyed{cluster: overviewOf("a", 1, 7, 2).cluster})
+	if !strings.Contains(f.GetDetail(), "joining") || !strings.HasPrefix(f.GetRemedy(), "keep it running") {
+		t.Errorf("the finding is %v", f)
 	}
 }
 
