@@ -134,13 +134,14 @@ func (h *Checks) LacksStores(ctx context.Context) bool {
 	return err != nil || h.Directory.Applied().IsZero()
 }
 
-// Cause implements httpapi.Checker.
+// Cause implements httpapi.Checker. It omits the findings about ports, which fail no probe and name files.
 func (h *Checks) Cause(ctx context.Context) string {
-	all := h.Overview.Recent(ctx).GetFindings()
-	if len(all) == 0 || all[0].Severity != "page" {
-		return ""
+	for _, f := range h.Overview.Recent(ctx).GetFindings() {
+		if f.Severity == "page" && f.Kind != "port" {
+			return "; " + f.Subject + ": " + f.Detail
+		}
 	}
-	return "; " + all[0].Subject + ": " + all[0].Detail
+	return ""
 }
 
 // stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
