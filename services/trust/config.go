@@ -42,17 +42,17 @@ func configure(info transport.TLSInfo, load func() (*tls.Config, error), log *sl
 		client := clientPair(info)
 		for _, files := range slices.Compact([]pairFiles{server, client}) {
 			if !files.piped() {
-				_, _ = files.present(log) // keeps the first pair, and logs its problems
+				_, _ = files.present(cas, log) // keeps the first pair, and logs its problems
 			}
 		}
-		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return client.present(log) }
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return client.present(cas, log) }
 		config.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			// An error here reaches the caller as "internal error". Later, the alert would blame the caller's certificate.
 			err := checkGuards(info, cas)
 			if err != nil {
 				return nil, err
 			}
-			return server.present(log)
+			return server.present(cas, log)
 		}
 	}
 	if info.CRLFile != "" {

@@ -63,31 +63,55 @@ type keyPair struct {
 }
 
 // flaw returns why the other side of a handshake may reject the pair now.
-func (p *keyPair) flaw() error { return cmp.Or(p.damage, p.outdated(nil)) }
+func (p *keyPair) flaw(cas *CAs) error { return cmp.Or(p.damage, p.outdated(cas)) }
 
-// outdated is checkDates for the pair's chain, which cas may continue.
-func (p *keyPair) outdated(cas []*x509.Certificate) error {
-	err := checkDates(p.Leaf, slices.Concat(p.chain, cas))
+// outdated checks the dates of the pair's chain. A valid certificate in cas, which may be nil, can take the place of an
+// expired one in the chain, such as a cross-signed root.
+func (p *keyPair) outdated(cas *CAs) error {
+	candidates := p.chain
+	if cas != nil {
+		candidates = slices.Concat(p.chain, cas.current().certs)
+	}
+	err := checkDates(p.Leaf, candidates)
 	if err != nil {
 		return fmt.Errorf("%s: %w", p.path, err)
 	}
 	return nil
 }
 
+// profile describes what callers verify in the pair, apart from its dates. A routine renewal has the same profile. If the
+// certificate does not name the key of its issuer, each certificate has its own profile.
+func (p *keyPair) profile() string {
+	c := p.Leaf
+	issuerKey := c.AuthorityKeyId
+	if len(issuerKey) == 0 {
+		issuerKey = c.Signature
+	}
+	return fmt.Sprintf("%x %x %x %q %v %d %d %d %d %x", c.RawIssuer, issuerKey, c.RawSubject, c.DNSNames, c.IPAddresses,
+		c.KeyUsage, c.ExtKeyUsage, c.PublicKeyAlgorithm, c.SignatureAlgorithm, p.Certificate.Certificate[1:])
+}
+
 // piped reports whether only a handshake may read the files.
 func (f pairFiles) piped() bool { return isPipe(f.cert) || isPipe(f.key) }
 
+// read loads the files. It accepts each pair that crypto/tls can present, because other TLS libraries may accept a chain
+// that Go cannot parse.
 func (f pairFiles) read() (*keyPair, error) {
 	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
 	damage := cmp.Or(CheckPEM(f.cert), CheckPEM(f.key))
 	if err != nil {
 		return nil, cmp.Or(damage, fmt.Errorf("%s with %s: %w", f.cert, f.key, err))
 	}
-	chain, err := x509.ParseCertificates(slices.Concat(pair.Certificate...))
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", f.cert, err)
+	var chain []*x509.Certificate
+	for i, der := range pair.Certificate {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			damage = cmp.Or(damage, fmt.Errorf("%s: clients written in Go reject certificate %d: %w", f.cert, i+1, err))
+			continue
+		}
+		chain = append(chain, cert)
 	}
-	pair.Leaf = chain[0]
+	pair.Leaf = chain[0] // LoadX509KeyPair has parsed the first certificate
 	return &keyPair{pair, f.cert, chain, damage}, nil
 }
 
@@ -99,13 +123,13 @@ func (f pairFiles) inUse() *atomic.Pointer[keyPair] {
 // current reads the files, and returns the pair to present and what is wrong with the files. Unusable files never
 // replace the previous pair, and a pair with a flaw replaces only one that has a flaw too. The pair is nil only if the
 // files have never been usable.
-func (f pairFiles) current() (*keyPair, error) {
+func (f pairFiles) current(cas *CAs) (*keyPair, error) {
 	last := f.inUse().Load()
 	next, problem := f.read()
 	if next != nil && !isGenerated(f.cert) {
-		problem = next.flaw()
+		problem = next.flaw(cas)
 	}
-	if last != nil && problem != nil && (next == nil || last.flaw() == nil) {
+	if last != nil && problem != nil && (next == nil || last.flaw(cas) == nil) {
 		return last, fmt.Errorf("%w; %w", problem, errPairKept)
 	}
 	f.inUse().CompareAndSwap(last, next)
@@ -113,8 +137,8 @@ func (f pairFiles) current() (*keyPair, error) {
 }
 
 // present returns the certificate for one handshake, and logs a problem of the files.
-func (f pairFiles) present(log *slog.Logger) (*tls.Certificate, error) {
-	pair, problem := f.current()
+func (f pairFiles) present(cas *CAs, log *slog.Logger) (*tls.Certificate, error) {
+	pair, problem := f.current(cas)
 	Warn(log, f.cert, problem)
 	if pair == nil {
 		return nil, problem

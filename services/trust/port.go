@@ -40,10 +40,10 @@ type Port struct {
 	refusedAt      time.Time
 }
 
-// material identifies the certificate chain and the CAs of a port at one time.
+// material identifies what a port presents and trusts at one time.
 type material struct {
-	chain string
-	pool  *x509.CertPool
+	profile string // see keyPair.profile
+	pool    *x509.CertPool
 }
 
 // OpenPort reads the files of a listener, and adds them to Expiries and Findings.
@@ -66,16 +66,20 @@ func (p *Port) material() material {
 	m := material{pool: p.CAs.Pool()}
 	pair := serverPair(p.info).inUse().Load()
 	if pair != nil {
-		m.chain = string(slices.Concat(pair.Certificate.Certificate...))
+		m.profile = pair.profile()
 	}
 	return m
 }
 
-// Record notes the result of a handshake. It finds the intact files that are wrong for the callers, such as another CA.
-// Anybody can fail a handshake, so a failure counts only if the file that it concerns was replaced, and has not
-// completed a handshake since.
-func (p *Port) Record(err error) {
-	_, rejectsCaller := errors.AsType[*tls.CertificateVerificationError](err)
+// Record notes the result of a handshake, to find intact files that are wrong for the callers, such as another CA.
+//
+// Anybody can fail a handshake. So a failure counts only if a change of the files can explain it, and no handshake has
+// succeeded since that change. A resumed session proves nothing, because it exchanges no certificates.
+func (p *Port) Record(conn *tls.Conn, err error) {
+	if conn.ConnectionState().DidResume {
+		return
+	}
+	unverified, rejectsCaller := errors.AsType[*tls.CertificateVerificationError](err)
 	// OpenSSL does not encrypt its alert about a server's certificate, which makes that alert a local error.
 	alert, isAlert := errors.AsType[*net.OpError](err)
 	rejected := isAlert && (alert.Op == "remote error" || alert.Op == "local error") && !isGenerated(p.info.CertFile)
@@ -86,15 +90,25 @@ func (p *Port) Record(err error) {
 	case err == nil:
 		p.proven = now
 		return
-	case rejectsCaller && now.pool != p.proven.pool:
+	case rejectsCaller && now.pool != p.proven.pool && accepts(p.proven.pool, unverified.UnverifiedCertificates):
 		p.refusal = fmt.Errorf("no handshake has succeeded since %s was replaced, and the port rejects its callers: %w", p.info.TrustedCAFile, err)
-	case rejected && now.chain != p.proven.chain:
+	case rejected && now.profile != p.proven.profile:
 		p.refusal = fmt.Errorf("no handshake has succeeded since %s was replaced, and callers reject the port: %w", p.info.CertFile, err)
 	default:
 		return
 	}
 	p.failed = now
 	p.refusedAt = time.Now()
+}
+
+// accepts reports whether a port with these CAs accepts a caller's chain, which must not be empty.
+func accepts(cas *x509.CertPool, chain []*x509.Certificate) bool {
+	options := x509.VerifyOptions{Roots: cas, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	for _, cert := range chain[1:] {
+		options.Intermediates.AddCert(cert)
+	}
+	_, err := chain[0].Verify(options)
+	return err == nil
 }
 
 // recentRefusal returns the last failure that Record has counted, unless it is old or the files have changed again.
@@ -142,26 +156,25 @@ func Findings() []*gatewaypb.Finding {
 	return all
 }
 
+// examine reads the port's files, and adds a finding for each fault.
 func (p *Port) examine(all *findings) {
-	var cas bundle
-	if p.CAs != nil {
-		cas = p.CAs.current()
-	}
 	for _, files := range slices.Compact([]pairFiles{serverPair(p.info), clientPair(p.info)}) {
 		if isGenerated(files.cert) || files.piped() {
 			continue
 		}
 		var outdated error
-		pair, problem := files.current()
+		pair, problem := files.current(p.CAs)
 		if pair != nil {
-			outdated = pair.outdated(cas.certs)
+			outdated = pair.outdated(p.CAs)
 		}
-		all.add(p.kind, true, outdated, "check the machine's clock; if it is right, renew that certificate, which needs no restart")
+		all.add(p.kind, true, outdated, "check the machine's clock; if it is right, renew that certificate, or remove it from the chain if no caller needs it; no restart is needed")
 		if outdated == nil || errors.Is(problem, errPairKept) { // otherwise problem repeats the date
 			all.add(p.kind, false, problem, "write a valid certificate chain and its key to these files; do not restart the process before that")
 		}
 	}
-	all.add(p.kind, false, cas.problem, "write valid CA certificates to the file; do not restart the process before that")
+	if p.CAs != nil {
+		all.add(p.kind, false, p.CAs.current().problem, "write valid CA certificates to the file; do not restart the process before that")
+	}
 	if !isPipe(p.info.CRLFile) {
 		all.add(p.kind, true, checkGuards(p.info, p.CAs), "write a valid version of the file, which needs no restart")
 	}

@@ -63,6 +63,8 @@ type site struct {
 	info               transport.TLSInfo
 	port               *trust.Port
 	ca, server, caller *issued
+	// sessions, unless nil, lets the caller resume its sessions.
+	sessions tls.ClientSessionCache
 }
 
 func newSite(t *testing.T, kind socket.Kind) *site {
@@ -102,14 +104,14 @@ func (s *site) call(caller, ca *issued) error {
 	go func() {
 		conn, _ := l.Accept()
 		secure := tls.Server(conn, s.port.CAs.Apply(s.port.Config))
-		s.port.Record(secure.Handshake())
+		s.port.Record(secure, secure.Handshake())
 		secure.Close()
 	}()
 	conn, err := l.Dial()
 	must(s.t, err)
 	defer conn.Close()
 	defer synctest.Wait()
-	config := &tls.Config{ServerName: "server", RootCAs: x509.NewCertPool()}
+	config := &tls.Config{ServerName: "server", RootCAs: x509.NewCertPool(), ClientSessionCache: s.sessions}
 	config.RootCAs.AddCert(ca.Certificate)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return &tls.Certificate{Certificate: [][]byte{caller.Raw}, PrivateKey: caller.signer}, nil
@@ -159,6 +161,9 @@ func TestPortServesOrReportsEachStateOfItsFiles(t *testing.T) {
 			s.install(s.renewal(middle), middle.crt)
 		}, served, "ticket: .*CN=middle.* expired" + kept},
 		{"expired certificate that no chain needs", func(s *site) { s.install(s.renewal(s.ca), issue(s.t, "old", nil, -day, -1).crt) }, served, ""},
+		{"renewal with an expired cross-signed root", func(s *site) {
+			s.install(s.renewal(s.ca), issue(s.t, "ca", issue(s.t, "old", nil, -day, day), -day, -1).crt)
+		}, served, ""},
 		{"leaf expires", func(*site) { time.Sleep(20 * day) }, "expired", "page: .*CN=server.* expired.*Z"},
 		{"intermediate expires", func(s *site) {
 			middle := issue(s.t, "middle", s.ca, -day, day)
@@ -171,6 +176,9 @@ func TestPortServesOrReportsEachStateOfItsFiles(t *testing.T) {
 			time.Sleep(20 * day)
 		}, "expired", "page: .*expired.*\nticket: .*is empty" + kept},
 		{"certificate of another CA", func(s *site) { s.install(s.renewal(nil), "") }, "unknown authority", "page: .*server.crt was replaced.*"},
+		{"certificate of another CA with the same name", func(s *site) {
+			s.install(s.renewal(issue(s.t, "ca", nil, -day, day)), "")
+		}, "unknown authority", "page: .*server.crt was replaced.*"},
 		{"certificate for another host", func(s *site) { s.install(issue(s.t, "other", s.ca, -day, day), "") }, "valid for", "page: .*server.crt was replaced.*"},
 		{"empty CA file", func(s *site) { s.write(s.info.TrustedCAFile, "") }, served, "ticket: .*the previous CAs stay in use"},
 		{"missing CA file", func(s *site) { must(s.t, os.Remove(s.info.TrustedCAFile)) }, served, "ticket: .*no such file.*"},
@@ -216,6 +224,12 @@ func TestStrangersRaiseNoLastingFinding(t *testing.T) {
 		refused(s.caller, stranger, "")
 
 		s.install(s.renewal(s.ca), "")
+		s.write(s.info.TrustedCAFile, s.ca.crt+issue(t, "next", nil, -day, day).crt)
+		refused(s.caller, stranger, "")
+		refused(stranger, s.ca, "")
+
+		middle := issue(t, "middle", s.ca, -day, day)
+		s.install(s.renewal(middle), middle.crt)
 		refused(stranger, s.ca, "")
 		refused(s.caller, stranger, "page: .*")
 		time.Sleep(time.Minute)
@@ -231,6 +245,34 @@ func TestStrangersRaiseNoLastingFinding(t *testing.T) {
 		s.port.Close()
 		expectFindings(t, "")
 	})
+}
+
+func TestResumedSessionHidesNoWrongCertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, socket.Client)
+		s.port.Config.SetSessionTicketKeys([][32]byte{{1}})
+		s.sessions = tls.NewLRUClientSessionCache(1)
+		must(t, s.call(s.caller, s.ca))
+		s.install(issue(t, "other", s.ca, -day, day), "")
+		expectFindings(t, "")
+		must(t, s.call(s.caller, s.ca))
+		s.sessions = nil
+		_ = s.call(s.caller, s.ca)
+		expectFindings(t, "page: .*server.crt was replaced.*")
+	})
+}
+
+// Other TLS libraries accept certificates that Go cannot parse, such as a root with a negative serial number.
+func TestChainThatGoCannotParseIsPresented(t *testing.T) {
+	s := newSite(t, socket.Client)
+	info := transport.TLSInfo{CertFile: t.TempDir() + "/chain.crt", KeyFile: s.info.KeyFile}
+	s.write(info.CertFile, s.server.crt+toPEM("CERTIFICATE", "\x30\x03\x02\x01\xfb"))
+	port, err := trust.OpenPort(socket.Client, info, slog.New(slog.DiscardHandler))
+	must(t, err)
+	defer port.Close()
+	_, err = port.Config.GetCertificate(nil)
+	must(t, err)
+	expectFindings(t, "ticket: .*chain.crt.*")
 }
 
 func TestDialerPresentsTheLastPairThatThePortHasSeen(t *testing.T) {

@@ -51,7 +51,7 @@ type Config struct {
 	// CAs, unless nil, replaces the client CAs of TLS in each handshake.
 	CAs *trust.CAs
 	// Record, unless nil, receives the result of each TLS handshake.
-	Record func(error)
+	Record func(*tls.Conn, error)
 	// Plain accepts connections without TLS, beside those with it if TLS is set.
 	Plain bool
 	// Log, unless nil, is told why handshakes fail, once in refusalEvery.
@@ -195,7 +195,7 @@ func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 	secure := tls.Server(a, p.config.TLS)
 	err := secure.HandshakeContext(ctx)
 	if p.config.Record != nil {
-		p.config.Record(err)
+		p.config.Record(secure, err)
 	}
 	if err != nil {
 		p.maybeLog(a, err)

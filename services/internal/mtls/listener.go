@@ -85,7 +85,7 @@ func (c *pendingTLS) handshake() (*tls.Conn, error) {
 	}
 	secure := tls.Server(c.Conn, config)
 	err := secure.HandshakeContext(l.ctx)
-	l.port.Record(err)
+	l.port.Record(secure, err)
 	if err != nil {
 		l.warnings.Log(l.log, "rejected a peer connection: the TLS handshake failed", c.RemoteAddr().String(), err)
 		return nil, err
