@@ -275,6 +275,20 @@ func TestChainThatGoCannotParseIsPresented(t *testing.T) {
 	expectFindings(t, "ticket: .*chain.crt.*")
 }
 
+// Anybody can send a hello, so it must not make the port parse an unchanged revocation list.
+func TestHelloDoesNotParseTheRevocationListAgain(t *testing.T) {
+	s := newSite(t, socket.Client)
+	const lists = 2000
+	s.write(s.info.CRLFile, strings.Repeat(version1(t, s.ca.Subject, s.ca.SerialNumber), lists))
+	allocations := testing.AllocsPerRun(1, func() {
+		_, err := s.port.Config.GetCertificate(nil)
+		must(t, err)
+	})
+	if allocations > lists {
+		t.Errorf("a hello makes %v allocations for %d lists", allocations, lists)
+	}
+}
+
 func TestDialerPresentsTheLastPairThatThePortHasSeen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, socket.Peer)

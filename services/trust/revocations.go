@@ -3,6 +3,7 @@ package trust
 //lint:file-ignore SA1019 Only the deprecated parser reads version 1 lists, which `openssl ca` writes without a CRL number.
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -10,11 +11,28 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"sync"
 )
 
-// ReadRevocations returns the lists of a file. Any damage is an error, because the damaged part may revoke a certificate.
+// lastRevocations maps the path of a file to its last intact content, as a revocations. Parsing a long list costs several
+// times as much as a handshake, and any caller can start one.
+var lastRevocations sync.Map
+
+// revocations is the content of a file with its parsed lists.
+type revocations struct {
+	content []byte
+	lists   []*pkix.CertificateList
+}
+
+// ReadRevocations reads a file and returns its lists, which the caller must not change. Any damage is an error, because
+// the damaged part may revoke a certificate.
 func ReadRevocations(path string) (lists []*pkix.CertificateList, err error) {
 	content, readErr := os.ReadFile(path)
+	entry, _ := lastRevocations.Load(path)
+	last, known := entry.(revocations)
+	if known && readErr == nil && bytes.Equal(content, last.content) {
+		return last.lists, nil
+	}
 	values, err := decode(content)
 	for i, value := range values {
 		list, parseErr := x509.ParseDERCRL(value)
@@ -23,7 +41,11 @@ func ReadRevocations(path string) (lists []*pkix.CertificateList, err error) {
 		}
 		lists = append(lists, list)
 	}
-	return lists, cmp.Or(readErr, err)
+	err = cmp.Or(readErr, err)
+	if err == nil {
+		lastRevocations.Store(path, revocations{content, lists})
+	}
+	return lists, err
 }
 
 // loadRevocations is ReadRevocations for a handshake. There is no fallback to the previous list, because the new list
