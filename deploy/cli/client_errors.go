@@ -38,6 +38,7 @@ var remedies = []struct{ cause, remedy string }{
 	{"remote error: tls: internal error", "the server cannot use its own certificate, key, CA file or revocation list: its log names the file"},
 	{"remote error: tls: certificate required", "give a client certificate that the server trusts with --cert and --key"},
 	{"remote error: tls:", "the server has refused the handshake, and its log says why: the cause is its CA file, its revocation list, its TLS settings, or --cert"},
+	{": write: ", "the server has closed the connection: if it still runs, its log says why; with TLS the cause can be its CA file, its revocation list, or --cert"},
 	{"handshake failed: EOF", closedAtOnce},
 	{"handshake failed: read ", closedAtOnce},
 	{"error reading server preface", "if the server uses TLS, give --cacert, and --cert and --key if it requires them; otherwise see if its log reports the connection limit"},

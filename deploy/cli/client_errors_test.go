@@ -106,6 +106,16 @@ func TestFaultsOfTheServerAreNotBlamedOnTheCaller(t *testing.T) {
 	}
 }
 
+// In TLS 1.3 the server rejects a certificate after the client's handshake, so the client's first write can fail instead.
+func TestFailedFirstWriteNamesTheServersLog(t *testing.T) {
+	for _, cause := range []string{"broken pipe", "connection reset by peer"} {
+		got := withRemedy(status.Error(codes.Unavailable, "write tcp 127.0.0.1:1->127.0.0.1:2: write: "+cause))
+		if !strings.Contains(got.Error(), "its CA file") {
+			t.Errorf("got %v", got)
+		}
+	}
+}
+
 func TestTimeoutKeepsTheConnectionError(t *testing.T) {
 	flags := addClientFlags(command().Flags())
 	err := flags.fs.Set("endpoints", closedAddress(t))
