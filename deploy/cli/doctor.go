@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -117,7 +116,7 @@ func checkCluster(ctx context.Context, flags *clientFlags) (all []finding) {
 func writeFindings(to io.Writer, findings []finding, format string) error {
 	for i, f := range findings {
 		findings[i].Check = keytext.HidePasswords(f.Check)
-		findings[i].Result = keytext.HidePasswords(strings.ReplaceAll(f.Result, "\n", "; "))
+		findings[i].Result = keytext.HidePasswords(joinLines(f.Result))
 		findings[i].Remedy = keytext.HidePasswords(f.Remedy)
 	}
 	if format == "json" {

@@ -41,19 +41,31 @@ func answering(ctx context.Context, client *clientv3.Client) (string, error) {
 	return "", failed
 }
 
-// remedy returns the next step for an endpoint that returns no overview.
+// remedyNoLeader is the next step if an endpoint reaches no leader, and no other endpoint shows why.
+const remedyNoLeader = "other members may be serving: run quartet status with the endpoints of all members, " +
+	"start any stopped member with its data, and check the network"
+
+// remedy returns the next step for an endpoint that fails. It names the flags only if the endpoint has given no reason.
 func (e *surveyed) remedy() string {
-	if e.waits {
+	switch {
+	case e.waits:
 		return "keep it running; it serves by itself when the named cause is removed"
+	case e.leaderless():
+		return remedyNoLeader
+	default:
+		return "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"
 	}
-	return "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"
 }
 
-// check checks the latency, the version and the clock of an endpoint that has been asked. It also reports whether the
-// endpoint responds at all.
+// check checks the latency, the version and the clock of an endpoint that has been asked, unless the login has failed.
+// It also reports whether the endpoint responds at all.
 func (e *surveyed) check(ctx context.Context) ([]finding, bool) {
 	answer := finding{Check: e.subject()}
 	endpoint := e.endpoint
+	if e.learner {
+		answer.Result = "is a learner, which accepts no login"
+		return []finding{answer}, true
+	}
 	if !e.connected() {
 		answer.Result = e.err.Error()
 		return []finding{answer.or(true, e.remedy())}, false

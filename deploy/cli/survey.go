@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
@@ -24,8 +25,6 @@ const (
 	stragglerWait = 3 * time.Second
 	// explainAfter is when /health of a slow endpoint is read, so that its reason is there if the endpoint times out.
 	explainAfter = time.Second
-	// noLeaderReason is etcd's reason in /health for a member without a leader.
-	noLeaderReason = "RAFT NO LEADER"
 )
 
 var errStraggler = fmt.Errorf("has returned no status, %v after another endpoint did", stragglerWait)
@@ -43,6 +42,7 @@ type surveyed struct {
 	cluster  *gatewaypb.Cluster
 	err      error // set if cluster is nil
 	waits    bool  // err is the reason why the endpoint serves no clients yet
+	learner  bool  // err is only the refusal of the login, which a healthy learner shares with etcd
 }
 
 // newSurvey returns a survey of the endpoints in flags, which the caller must close.
@@ -69,6 +69,12 @@ func (s survey) close() {
 
 func (e *surveyed) connected() bool { return e.client != nil }
 
+// leaderless reports whether the endpoint has returned no overview, and has said that it reaches no leader.
+// /health says so as "RAFT NO LEADER", or with the error of its read.
+func (e *surveyed) leaderless() bool {
+	return e.cluster == nil && !e.waits && strings.Contains(strings.ToLower(e.err.Error()), "no leader")
+}
+
 // subject names the endpoint in a finding.
 func (e *surveyed) subject() string { return keytext.HidePasswords("endpoint " + e.endpoint) }
 
@@ -90,10 +96,13 @@ func (s survey) ask(ctx context.Context) (*gatewaypb.Cluster, error) {
 	return s.report()
 }
 
-// ask sets the endpoint's overview or its error. The error includes the reason of /health, which needs no login.
+// ask replaces the endpoint's overview or its error. The error includes the reason of /health, which needs no login.
 func (e *surveyed) ask(ctx context.Context) {
 	e.cluster = nil
-	if !e.connected() {
+	e.learner = false
+	if e.connected() {
+		e.client.ActiveConnection().ResetConnectBackoff() // gRPC would wait up to two minutes after an outage
+	} else {
 		e.err = checkWaiting(e.config)
 		e.waits = e.err != nil
 		if e.waits {
@@ -124,6 +133,7 @@ func (e *surveyed) ask(ctx context.Context) {
 	if unhealthy != nil && (ctx.Err() != nil || (!e.connected() && migrate.IsUnavailable(e.err))) {
 		e.err = nil // the outage has prevented the login, and the connection flags are correct
 	}
+	e.learner = unhealthy == nil && errors.Is(e.err, rpctypes.Error(rpctypes.ErrGRPCNotSupportedForLearner))
 	e.err = errors.Join(e.err, unhealthy)
 }
 
@@ -147,10 +157,15 @@ func (e *surveyed) overview(ctx context.Context) (*gatewaypb.Cluster, error) {
 }
 
 // report combines the latest responses. It prefers an endpoint whose reads work, and then the one that reaches most members.
+// Without any overview, it returns the errors of all endpoints.
 func (s survey) report() (*gatewaypb.Cluster, error) {
 	responded := slices.DeleteFunc(slices.Clone(s), func(e *surveyed) bool { return e.cluster == nil })
 	if len(responded) == 0 {
-		return nil, errors.Join(convertEach(s, func(e *surveyed) error { return e.err })...)
+		failures := convertEach(s, func(e *surveyed) error { return e.err })
+		if slices.ContainsFunc(s, (*surveyed).leaderless) {
+			failures = append(failures, errors.New(remedyNoLeader))
+		}
+		return nil, errors.Join(failures...)
 	}
 	best := slices.MaxFunc(responded, func(a, b *surveyed) int {
 		return cmp.Or(cmp.Compare(reachOf(a.cluster), reachOf(b.cluster)), cmp.Compare(runningMembers(a.cluster), runningMembers(b.cluster)))
@@ -170,7 +185,7 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 		f := e.compare(best)
 		if f != nil {
 			f.Subject = e.subject()
-			f.Detail = keytext.HidePasswords(strings.ReplaceAll(f.Detail, "\n", "; "))
+			f.Detail = keytext.HidePasswords(joinLines(f.Detail))
 			found = append(found, f)
 		}
 	}
@@ -181,6 +196,9 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 	c.Findings = found
 	return c, nil
 }
+
+// joinLines returns text as one line.
+func joinLines(text string) string { return strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(text) }
 
 // adapt returns the advice of an overview without a quorum, with what the survey knows beyond that gateway.
 func (s survey) adapt(c *gatewaypb.Cluster) string {
@@ -196,14 +214,17 @@ func (s survey) adapt(c *gatewaypb.Cluster) string {
 }
 
 // compare returns a finding without a subject if e fails in a way that the overview of best does not show, or else nil.
+// An endpoint without a leader may be unable to name its history, so its remedy does not promise that it catches up.
 func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
 	cutOff := &gatewaypb.Finding{
 		Severity: "ticket", Kind: "endpoint", Detail: "is cut off from the quorum, which " + best.endpoint + " reaches",
-		Remedy: "check the network between this endpoint and the members; it catches up by itself, and its clients can use the other endpoints",
+		Remedy: "check the network between this endpoint and the members, and then its log; its clients can use the other endpoints",
 	}
 	quorum := reachOf(best.cluster) > reachesNoLeader
 	switch {
-	case e.cluster == nil && quorum && strings.Contains(e.err.Error(), noLeaderReason): // a login needs a quorum
+	case e.learner: // the overview of best has its state
+		return nil
+	case quorum && e.leaderless(): // a login needs a quorum
 		return cutOff
 	case e.cluster == nil:
 		return &gatewaypb.Finding{Severity: "ticket", Kind: "endpoint", Detail: e.err.Error(), Remedy: e.remedy()}

@@ -13,10 +13,13 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
@@ -35,13 +38,17 @@ func (o *fixedOverview) Get(ctx context.Context, _ *gatewaypb.GetRequest) (*gate
 	return o.cluster, o.err
 }
 
-func (o *fixedOverview) serve(t *testing.T) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+func (o *fixedOverview) serve(t *testing.T) string { return o.serveAt(t, "127.0.0.1:0") }
+
+// serveAt serves until the test ends, and returns the address. The gateway refuses any login.
+func (o *fixedOverview) serveAt(t *testing.T, addr string) string {
+	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
 	gatewaypb.RegisterOverviewServer(server, o)
+	etcdserverpb.RegisterAuthServer(server, &learnerAuth{})
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
 	return listener.Addr().String()
@@ -104,19 +111,80 @@ func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
 	}
 }
 
-func TestEndpointThatCannotLogInWithoutALeaderIsCutOff(t *testing.T) {
-	leaderless := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		http.Error(w, `{"health":"false","reason":"RAFT NO LEADER"}`, http.StatusServiceUnavailable)
+// unhealthyEndpoint returns an endpoint that has been asked with a password, and has responded only to /health.
+func unhealthyEndpoint(t *testing.T, reason string) *surveyed {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, fmt.Sprintf(`{"health":"false","reason":%q}`, reason), http.StatusServiceUnavailable)
 	}))
-	defer leaderless.Close()
-	serving := &surveyed{endpoint: "serving", cluster: overviewOf("a", 1, 7, 2).cluster}
-	other := &surveyed{endpoint: "other", config: clientv3.Config{
-		Endpoints: []string{leaderless.URL}, Username: "root", Password: "secret", DialTimeout: time.Second, Logger: zap.NewNop(),
+	defer server.Close()
+	e := &surveyed{endpoint: "other", config: clientv3.Config{
+		Endpoints: []string{server.URL}, Username: "root", Password: "secret", DialTimeout: time.Second, Logger: zap.NewNop(),
 	}}
-	other.ask(t.Context())
-	f := other.compare(serving)
-	if strings.Contains(other.err.Error(), "--cacert") || !strings.Contains(f.GetDetail(), "is cut off") {
-		t.Errorf("the error is %v, and the finding %v", other.err, f)
+	e.ask(t.Context())
+	return e
+}
+
+func TestEndpointThatCannotLogInWithoutALeaderIsCutOff(t *testing.T) {
+	serving := &surveyed{endpoint: "serving", cluster: overviewOf("a", 1, 7, 2).cluster}
+	// After a cut in one direction, the member still knows its leader, and only the read fails.
+	for _, reason := range []string{"RAFT NO LEADER", "RANGE ERROR:rpc error: code = Unavailable desc = etcdserver: no leader"} {
+		other := unhealthyEndpoint(t, reason)
+		f := other.compare(serving)
+		if strings.Contains(other.err.Error(), "--cacert") || !strings.Contains(f.GetDetail(), "is cut off") {
+			t.Errorf("the error is %v, and the finding %v", other.err, f)
+		}
+	}
+}
+
+func TestLoginWithoutAQuorumLeadsToTheMembers(t *testing.T) {
+	e := unhealthyEndpoint(t, "RAFT NO LEADER")
+	found, _ := e.check(t.Context())
+	if strings.Contains(found[0].Remedy, "--cacert") || !strings.Contains(found[0].Remedy, "start any stopped member") {
+		t.Errorf("doctor finds %+v", found)
+	}
+	_, err := survey{e}.report()
+	if !strings.Contains(fmt.Sprint(err), "start any stopped member") {
+		t.Errorf("status fails with %v", err)
+	}
+}
+
+// learnerAuth refuses a login as a learner does.
+type learnerAuth struct {
+	etcdserverpb.UnimplementedAuthServer
+}
+
+func (*learnerAuth) Authenticate(context.Context, *etcdserverpb.AuthenticateRequest) (*etcdserverpb.AuthenticateResponse, error) {
+	return nil, rpctypes.ErrGRPCNotSupportedForLearner
+}
+
+func TestLearnerThatRefusesTheLoginIsNoFailure(t *testing.T) {
+	learner := (&fixedOverview{}).serve(t)
+	e := &surveyed{endpoint: learner, config: clientv3.Config{
+		Endpoints: []string{learner}, Username: "root", Password: "secret", DialTimeout: askMax, Logger: zap.NewNop(),
+	}}
+	e.ask(t.Context())
+	f := e.compare(&surveyed{cluster: overviewOf("a", 1, 7, 3).cluster})
+	found, _ := e.check(t.Context())
+	if f != nil || found[0].Wrong {
+		t.Errorf("status finds %v, and doctor %+v", f, found)
+	}
+}
+
+func TestWatchedEndpointReturnsWithoutTheBackoff(t *testing.T) {
+	port, err := ports.Free(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	long := grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Hour, MaxDelay: time.Hour}})
+	e := &surveyed{config: clientv3.Config{Endpoints: []string{ports.Loopback(port)}, DialOptions: []grpc.DialOption{long}, Logger: zap.NewNop()}}
+	defer survey{e}.close()
+	e.ask(t.Context())
+	overviewOf("a", 1, 7, 3).serveAt(t, ports.Loopback(port))
+	for end := time.Now().Add(askMax); e.cluster == nil; time.Sleep(50 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatal(e.err)
+		}
+		e.ask(t.Context())
 	}
 }
 
