@@ -116,12 +116,13 @@ func askHealth(c clientv3.Config) error {
 	return nil
 }
 
-// keepConnectionError keeps the cause of a call that has timed out without a connection. etcd's client would replace
-// the gRPC status with the error of the context.
+// keepConnectionError returns context.DeadlineExceeded with the cause if a call has had no connection until its deadline,
+// or until a survey has stopped waiting for it. etcd's client would replace the gRPC status with the error of the context.
 func keepConnectionError(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	err := invoke(ctx, method, req, reply, conn, opts...)
 	s := status.Convert(err)
-	if s.Code() == codes.DeadlineExceeded && strings.HasPrefix(s.Message(), "latest balancer error") {
+	timedOut := s.Code() == codes.DeadlineExceeded || errors.Is(context.Cause(ctx), errStraggler)
+	if timedOut && strings.HasPrefix(s.Message(), "latest balancer error") {
 		return fmt.Errorf("%w: %s", context.DeadlineExceeded, s.Message())
 	}
 	return err

@@ -119,7 +119,7 @@ func (e *surveyed) ask(ctx context.Context) {
 	if pending {
 		explain.Reset(0)
 	}
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !errors.Is(e.err, context.DeadlineExceeded) { // see keepConnectionError
 		e.err = context.Cause(ctx)
 	}
 	var unhealthy error
@@ -137,13 +137,14 @@ func (e *surveyed) ask(ctx context.Context) {
 	e.err = errors.Join(e.err, unhealthy)
 }
 
-// overview logs in unless it has before, and requests the overview. The client outlives ctx once it has logged in.
+// overview logs in unless it has before, and requests the overview. The end of ctx aborts the login with the same cause,
+// but does not close a client that has logged in.
 func (e *surveyed) overview(ctx context.Context) (*gatewaypb.Cluster, error) {
 	if !e.connected() {
 		config := e.config
-		lifetime, abandon := context.WithCancel(context.WithoutCancel(ctx))
+		lifetime, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
 		config.Context = lifetime
-		keep := context.AfterFunc(ctx, abandon)
+		keep := context.AfterFunc(ctx, func() { abandon(context.Cause(ctx)) })
 		client, err := newClient(config)
 		if !keep() && err == nil {
 			err = errors.Join(ctx.Err(), client.Close())

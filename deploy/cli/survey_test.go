@@ -230,3 +230,20 @@ func TestRowsThatAreOKHaveNoAdvice(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowLoginKeepsTheCauseOfItsFailedConnection(t *testing.T) {
+	port, err := ports.Free(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	serving := &surveyed{config: clientv3.Config{Endpoints: []string{overviewOf("a", 1, 7, 2).serve(t)}, Logger: zap.NewNop()}}
+	dead := &surveyed{config: clientv3.Config{
+		Endpoints: []string{ports.Loopback(port)}, Username: "root", Password: "secret", DialTimeout: askMax, Logger: zap.NewNop(),
+	}}
+	s := survey{serving, dead}
+	defer s.close()
+	c, err := s.ask(t.Context())
+	if err != nil || !strings.Contains(fmt.Sprint(c.Findings), "connection refused") {
+		t.Errorf("the findings are %v, and the error %v", c.GetFindings(), err)
+	}
+}
