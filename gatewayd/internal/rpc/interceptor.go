@@ -102,7 +102,7 @@ func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(co
 	defer e.streams.enter(cancel, leaderRequired)()
 	err := call(ctx)
 	cause := context.Cause(ctx)
-	if cause == rpctypes.ErrGRPCNoLeader || cause == rpctypes.ErrGRPCStopped || cause == ErrKeyReplaced {
+	if errors.Is(cause, rpctypes.ErrGRPCNoLeader) || errors.Is(cause, rpctypes.ErrGRPCStopped) || errors.Is(cause, ErrKeyReplaced) {
 		return cause
 	}
 	return err
