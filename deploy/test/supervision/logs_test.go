@@ -21,7 +21,7 @@ func isSlowSuccess(r record) bool {
 func TestNormalLifecycleNotifiesAndLogsNoWarning(t *testing.T) {
 	cluster := func(t *testing.T, n int) (all [][]string) {
 		for _, flags := range members(t, n, "http") {
-			all = append(all, member(flags, "--snapshot-count=5")) // a flag without effect
+			all = append(all, member(flags, "--data-dir="+t.TempDir(), "--snapshot-count=5")) // the last flag has no effect
 		}
 		return all
 	}

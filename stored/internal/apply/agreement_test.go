@@ -70,7 +70,8 @@ func previewLog(t *testing.T, g *generator, r *rand.Rand) {
 			pending, err := preview.Entries([]*consensuspb.Entry{g.log[i]})
 			must(t, err)
 			result := g.results[i]
-			predictable = predictable && !result.has(logpb.Command_AUTH) && !result.has(logpb.Command_ALARM)
+			predictable = predictable && !result.has(logpb.Command_AUTH) && !result.has(logpb.Command_ALARM) &&
+				!result.has(logpb.Command_TOKEN_KEY_REPLACE)
 			problem := result.disagreement(pending, uint64(i)+1, predictable)
 			if problem != "" {
 				t.Fatalf("entry %d, previewed from %d: %s\npending: %v\ndecided: %v", i+1, at, problem, pending, result.decided)

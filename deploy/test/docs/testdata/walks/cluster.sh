@@ -48,6 +48,7 @@ wait $replacing
 green
 over
 
+cluster="--endpoints=https://db2:2379 $(tls certs)" # the only member after the recovery
 on 2
 {{troubleshooting: log inspect}}
 {{troubleshooting: member recover}}
@@ -70,6 +71,7 @@ green
 over
 
 rm -r disks
+cluster="--endpoints=https://db1:2379,https://db2:2379,https://db3:2379 $(tls certs)"
 for n in 1 2 3; do
   on $n
   {{operations: snapshot restore backup.db --data-dir}}
