@@ -22,7 +22,7 @@ import (
 
 const (
 	// stragglerWait is how long the other endpoints may take after one that serves has responded.
-	stragglerWait = 3 * time.Second
+	stragglerWait = 5 * time.Second
 	// explainAfter is when /health of a slow endpoint is read, so that its reason is there if the endpoint times out.
 	explainAfter = time.Second
 )

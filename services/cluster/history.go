@@ -118,3 +118,17 @@ func (d *Directory) History() logid.History {
 	v := &d.now.Load().view
 	return logid.History{Epoch: v.Epoch, ID: v.HistoryID}
 }
+
+// OtherLeaders returns the sorted addresses of the seeds and members that lead another history of the cluster.
+func (d *Directory) OtherLeaders() (addresses []string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	m := d.mu.merge
+	for addr, o := range m.at {
+		if o.other.GetRole() == consensuspb.Status_LEADER && o.other.ClusterId == m.clusterID {
+			addresses = append(addresses, addr)
+		}
+	}
+	slices.Sort(addresses)
+	return addresses
+}

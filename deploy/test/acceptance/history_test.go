@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	daemons "github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/version"
@@ -86,6 +87,22 @@ func TestOneMemberWithAnotherHistory(t *testing.T) {
 			}, harness.Compact)
 		})
 	}
+}
+
+// TestGatewaysNameTheHistoryThatTheyHaveLeft lets all gateways move to a recovered member, which lists no other member.
+// The old majority then returns.
+func TestGatewaysNameTheHistoryThatTheyHaveLeft(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
+	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
+		waitListed(t, tg)
+		killAll(t, tg, "consensusd-1", "consensusd-2", "consensusd-3", "stored-3", "leased-3", "gatewayd-3")
+		mustQuartet(t, tg, "member", "recover", "--force-new-cluster", "--data-dir", thirdDir(tg))
+		restartAll(t, tg, "consensusd-3", "stored-3", "leased-3", "gatewayd-3")
+		putAt(t, tg, tg.Endpoints()[2], "k", "forced")
+		restartAll(t, tg, "consensusd-1", "consensusd-2")
+		wantHistoryNamed(t, tg, tg.Endpoints()[2], "leads a different history of this cluster")
+	}, harness.Split)
 }
 
 // wantHistoryNamed waits until the status has a text. The status must never advise a forced recovery.

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // severities has the values of Finding.Severity, the worst first.
@@ -79,7 +81,7 @@ func (all *findings) addMember(m *gatewaypb.Member) {
 	case m.Trouble != "":
 		all.add("ticket", "member", "member "+name, m.Trouble, cmp.Or(m.Remedy, "read the member's log, and start any stopped daemon with its data"))
 	case m.Role == "joining":
-		all.add("ticket", "joining", "member "+name, "does not vote yet: "+cmp.Or(m.Waits, "its promotion is pending"), "start the member, and let it catch up; remove it only if it was added by mistake")
+		all.add("ticket", "joining", "member "+name, "does not vote yet: "+cmp.Or(m.Waits, "its promotion is pending"), "start the member unless it runs, and let it catch up; remove it only if it was added by mistake")
 	case m.Role != "learner":
 		all.add("ticket", "network", "network to "+name, m.Waits, "allow connections between the members' peer URLs in both directions")
 	}
@@ -102,6 +104,16 @@ func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
 	default:
 		all.add("page", "reads", "reads", fmt.Sprintf("the leader has not confirmed a read, or no store has caught up with it, within %v", askMax),
 			"check the disks and the load of the members, and the network between the daemons")
+	}
+}
+
+// addOtherLeaders reports the leaders of other histories that are not listed as members. A separate gateway that has
+// moved to a recovered member knows the old majority only from its seeds.
+func (all *findings) addOtherLeaders(view cluster.View, addresses []string) {
+	for _, addr := range addresses {
+		if !slices.ContainsFunc(view.Members, func(m cluster.Member) bool { return m.ConsensusAddress == addr }) {
+			all.add("page", "history", "consensusd at "+keytext.HidePassword(addr), "leads a different history of this cluster", remedyHistory)
+		}
 	}
 }
 

@@ -30,6 +30,7 @@ var errDown = errors.New("the daemon is down")
 func (*loneStore) View() cluster.View {
 	return cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1, Log: 1}}}}
 }
+func (*loneStore) OtherLeaders() []string                                { return nil }
 func (*loneStore) Consensus(uint64) (consensuspb.ConsensusClient, error) { return nil, errDown }
 func (*loneStore) Lessor(uint64) (leasepb.LessorClient, error)           { return nil, errDown }
 func (s *loneStore) Store(uint64) (storepb.StoreClient, error)           { return s, nil }

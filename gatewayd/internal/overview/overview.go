@@ -42,6 +42,7 @@ const (
 // Directory says who the members are and reaches their daemons.
 type Directory interface {
 	View() cluster.View
+	OtherLeaders() []string
 	Consensus(member uint64) (consensuspb.ConsensusClient, error)
 	Inquire(ctx context.Context, member uint64) (*consensuspb.InquireResponse, error)
 	Store(member uint64) (storepb.StoreClient, error)
@@ -157,6 +158,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 			addWarning(m, risk)
 		}
 	}
+	found.addOtherLeaders(view, s.Directory.OtherLeaders())
 	if s.Stalled() {
 		found.add("page", "session", "writes", NoOutcomes, "follow the other findings; without any, check this gateway's log and its network, and restart it")
 	}
