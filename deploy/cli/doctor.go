@@ -88,6 +88,10 @@ func checkCluster(ctx context.Context, flags *clientFlags) (all []finding) {
 		return []finding{{Check: "flags", Wrong: true, Result: err.Error(), Remedy: "correct the flags"}}
 	}
 	defer endpoints.close()
+	all = endpoints.checkFrozen(ctx)
+	if all != nil {
+		return all
+	}
 	now, err := endpoints.ask(ctx)
 	responds := false
 	for _, e := range endpoints {

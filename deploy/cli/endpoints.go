@@ -57,6 +57,27 @@ func (e *surveyed) remedy() string {
 	}
 }
 
+// checkFrozen returns a failed check for each endpoint if all of them let a request time out, and otherwise nil.
+// The survey would wait several times as long for these endpoints.
+func (s survey) checkFrozen(ctx context.Context) (all []finding) {
+	ctx, cancel := context.WithTimeout(ctx, endpointWithin)
+	defer cancel()
+	results := make(chan error, len(s))
+	for _, e := range s {
+		go func() {
+			_, err := askWaiting(ctx, e.endpoint, e.config.TLS)
+			results <- err
+		}()
+	}
+	for _, e := range s {
+		if !errors.Is(<-results, context.DeadlineExceeded) {
+			return nil
+		}
+		all = append(all, finding{Check: e.subject(), Result: fmt.Sprintf("does not respond within %v", endpointWithin)}.or(true, e.remedy()))
+	}
+	return all
+}
+
 // check checks the latency, the version and the clock of an endpoint that has been asked, unless the login has failed.
 // It also reports whether the endpoint responds at all.
 func (e *surveyed) check(ctx context.Context) ([]finding, bool) {

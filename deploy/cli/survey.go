@@ -72,7 +72,7 @@ func (e *surveyed) connected() bool { return e.client != nil }
 // leaderless reports whether the endpoint has returned no overview, and has said that it reaches no leader.
 // /health says so as "RAFT NO LEADER", or with the error of its read.
 func (e *surveyed) leaderless() bool {
-	return e.cluster == nil && !e.waits && strings.Contains(strings.ToLower(e.err.Error()), "no leader")
+	return e.err != nil && !e.waits && strings.Contains(strings.ToLower(e.err.Error()), "no leader")
 }
 
 // subject names the endpoint in a finding.

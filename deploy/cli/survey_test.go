@@ -202,6 +202,19 @@ func TestWaitingEndpointDoesNotBlameTheFlags(t *testing.T) {
 	}
 }
 
+func TestDoctorDoesNotSurveyFrozenEndpoints(t *testing.T) {
+	frozen, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer frozen.Close()
+	all, _ := diagnose(t, frozen.Addr().String())
+	last := all[len(all)-1]
+	if !last.Wrong || !strings.HasPrefix(last.Result, "does not respond within") {
+		t.Errorf("doctor finds %+v", all)
+	}
+}
+
 func TestOnlySeveralEndpointsWithoutAQuorumLeadToTheRecovery(t *testing.T) {
 	first := overviewOf("a", 0, 0, 1, "quorum").serve(t)
 	second := overviewOf("a", 0, 0, 1, "quorum").serve(t)
