@@ -94,44 +94,14 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
 	view := s.Directory.View()
-	all := make([]answers, len(view.Members))
+	var all []answers
 	var asked sync.WaitGroup
-	for i, m := range view.Members {
-		asked.Go(func() {
-			if c, err := s.Directory.Consensus(m.Id); err == nil {
-				st, _ := c.GetStatus(ctx, &consensuspb.GetStatusRequest{WithCertificates: true})
-				switch {
-				case st == nil:
-					all[i].inquiry, _ = s.Directory.Inquire(ctx, m.Id)
-				case isForeign(view, m, st):
-					all[i].foreign = true
-				case st.MemberId == m.Id:
-					all[i].ordered = st
-				}
-			}
-		})
-		asked.Go(func() {
-			if c, err := s.Directory.Store(m.Id); err == nil {
-				all[i].kept, _ = c.GetStatus(ctx, &storepb.GetStatusRequest{WithCertificates: true})
-			}
-			all[i].ejected = serves(all[i].kept) && s.staysEjected(ctx, m.Id)
-		})
-		asked.Go(func() {
-			if c, err := s.Directory.Lessor(m.Id); err == nil {
-				all[i].lent, _ = c.GetStatus(ctx, &leasepb.GetStatusRequest{WithCertificates: true})
-			}
-		})
-	}
+	asked.Go(func() { all = s.askMembers(ctx, view) })
 	var readErr, lessorErr error
 	asked.Go(func() { _, readErr = s.Read(ctx, false) })
 	asked.Go(func() { lessorErr = s.AwaitLessor(ctx) })
 	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
-	for i, a := range all {
-		if a.foreign { // the figures of its store and its lessor describe other data
-			all[i] = answers{foreign: true}
-		}
-	}
 	summary := summarize(view, all)
 	summary.Outages = outagesOf(reports.States)
 	var found findings
@@ -167,6 +137,45 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	}
 	summary.Findings = slices.Concat(found, wiringFindings(view, all), Judge(summary), s.backupFindings()).sorted()
 	return summary
+}
+
+// askMembers queries the daemons of all members at the same time, and returns their responses in the order of view.Members.
+func (s *Server) askMembers(ctx context.Context, view cluster.View) []answers {
+	all := make([]answers, len(view.Members))
+	var asked sync.WaitGroup
+	for i, m := range view.Members {
+		asked.Go(func() {
+			if c, err := s.Directory.Consensus(m.Id); err == nil {
+				st, _ := c.GetStatus(ctx, &consensuspb.GetStatusRequest{WithCertificates: true})
+				switch {
+				case st == nil:
+					all[i].inquiry, _ = s.Directory.Inquire(ctx, m.Id)
+				case isForeign(view, m, st):
+					all[i].foreign = true
+				case st.MemberId == m.Id:
+					all[i].ordered = st
+				}
+			}
+		})
+		asked.Go(func() {
+			if c, err := s.Directory.Store(m.Id); err == nil {
+				all[i].kept, _ = c.GetStatus(ctx, &storepb.GetStatusRequest{WithCertificates: true})
+			}
+			all[i].ejected = serves(all[i].kept) && s.staysEjected(ctx, m.Id)
+		})
+		asked.Go(func() {
+			if c, err := s.Directory.Lessor(m.Id); err == nil {
+				all[i].lent, _ = c.GetStatus(ctx, &leasepb.GetStatusRequest{WithCertificates: true})
+			}
+		})
+	}
+	asked.Wait()
+	for i, a := range all {
+		if a.foreign { // the figures of its store and its lessor describe other data
+			all[i] = answers{foreign: true}
+		}
+	}
+	return all
 }
 
 // isForeign reports whether the status at the address of m belongs to another cluster or history than the view.
