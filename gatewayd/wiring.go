@@ -121,7 +121,10 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	}.Register(d.Metrics)
 	exchange := wireExchange(c, d, s, edge, binding, changes)
 	return []daemon.Stage{
-		{b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, edge.Watch, s.auth.Run, s.auth.RunRounds, s.auth.RunSharing, s.auth.RunKeys},
+		{
+			b.session.Run, b.indexer.Run, b.reader.Run, b.renewer.Run, b.quorum.Run, b.proposals.Run, edge.Watch,
+			s.auth.Run, s.auth.RunRounds, s.auth.RunSharing, s.auth.RunKeys,
+		},
 		background,
 		{s.watch.Run, front.server.Run, s.health.Run, exchange}, // the hub ends its streams while the server waits for them
 	}, front.ready, nil
@@ -228,7 +231,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	edge.Observers = append(edge.Observers, meter.Observe)
 	s.watch = watch.New(limits, watch.Deps{
 		Log: d.Log, Metrics: d.Metrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter,
-		MayReopen: s.auth.MayWatchAgain, Notes: s.fleet,
+		MayReopen: s.auth.MayWatchAgain, Notes: s.fleet, FirstRevision: edge.FirstRevision,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
 	s.unsent = &flow.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}

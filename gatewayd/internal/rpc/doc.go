@@ -28,6 +28,6 @@
 // # Goroutines
 //
 // Edge.Watch follows the directory. It raises the term, counts leader changes, and ends require-leader streams
-// after three election timeouts without a leader. Quorum.Run follows the reachability of the voters. Everything
-// else runs on the caller's goroutine.
+// after three election timeouts without a leader. Quorum.Run follows the reachability of the voters. Proposals.Run
+// reads the gateway's first revision (first.go). Everything else runs on the caller's goroutine.
 package rpc

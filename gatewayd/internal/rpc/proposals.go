@@ -29,7 +29,8 @@ type Proposals struct {
 	pending, failed atomic.Int64 // see ProposalStats
 }
 
-// NewProposals returns a Proposals that writes through s. It checks the quota with index and reader.
+// NewProposals returns a Proposals that writes through s. It reads the quota and the first revision with index and
+// reader. Run must run beside it.
 func NewProposals(s *session.Session, q *Quorum, index ReadIndexer, reader Reader) *Proposals {
 	return &Proposals{session: s, quorum: q, index: index, reader: reader}
 }
@@ -69,9 +70,10 @@ func (p *Proposals) ProposeWithin(ctx context.Context, limit time.Duration, kind
 // heldWritesMax limits the writes that wait for a leader. The session's queue has the same limit.
 const heldWritesMax = 65536
 
-// awaitLeader keeps a write out of the session while there is no leader. The write is then certainly not applied if it fails.
+// awaitLeader keeps a write out of the session until a leader can be reached and the first revision is known. A write that
+// fails here is certainly not applied.
 func (p *Proposals) awaitLeader(ctx context.Context) error {
-	if p.quorum.led() {
+	if p.quorum.led() && p.quorum.first.Load() != 0 {
 		return nil
 	}
 	held := p.held.Add(1)
@@ -79,7 +81,7 @@ func (p *Proposals) awaitLeader(ctx context.Context) error {
 	if held > heldWritesMax {
 		return errs.ErrTooManyRequests
 	}
-	return NotProposed(p.quorum.AwaitLeader(ctx))
+	return NotProposed(p.quorum.awaitFirst(ctx))
 }
 
 // ProposalStats counts the writes of clients.

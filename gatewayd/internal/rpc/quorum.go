@@ -31,11 +31,14 @@ type Quorum struct {
 	// stopping is closed by stop, when the gateway begins to stop.
 	stopping chan struct{}
 	stop     func()
+	// first is the gateway's first revision (first.go), or 0. confirmed is closed once first is set.
+	first     atomic.Int64
+	confirmed chan struct{}
 }
 
 // NewQuorum returns a Quorum. Run must run beside it.
 func NewQuorum(d Directory, electionTimeout, requestTimeout time.Duration) *Quorum {
-	q := &Quorum{directory: d, election: electionTimeout, limit: requestTimeout, stopping: make(chan struct{})}
+	q := &Quorum{directory: d, election: electionTimeout, limit: requestTimeout, stopping: make(chan struct{}), confirmed: make(chan struct{})}
 	q.stop = sync.OnceFunc(func() { close(q.stopping) })
 	return q
 }

@@ -43,6 +43,9 @@ type Deps struct {
 	// Floor is the highest revision that this gateway has answered any client
 	// with. It must not block.
 	Floor func() int64
+	// FirstRevision returns the lowest revision after which a watcher without a start revision may begin, or 0. It may
+	// block until ctx ends, and it may be nil.
+	FirstRevision func(ctx context.Context) int64
 	// History opens the events of a range of keys and revisions at a store,
 	// preferring one that has them; see storepb.HistoryRequest. Key and range
 	// end are as in etcd's requests. The hub asks again after an error.

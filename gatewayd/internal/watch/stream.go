@@ -141,14 +141,17 @@ func (s *stream) receive(h *Hub) {
 	}
 }
 
-// read turns a message of the client into a request to the hub. It ignores an unknown message, as etcd does. The check of
-// the permission and the search for a note may wait, so they happen here and not under the hub's lock.
+// read turns a message of the client into a request to the hub. It ignores an unknown message, as etcd does. A create
+// request may wait for the gateway's first revision, its permission and a note, so these steps run outside the hub's lock.
 func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 	if create := in.GetCreateRequest(); create != nil {
 		r := request{stream: s, kind: created, create: create, arrival: h.deps.Floor()}
 		h.mu.Lock()
 		r.arrival = max(r.arrival, h.current)
 		h.mu.Unlock()
+		if create.StartRevision == 0 && h.deps.FirstRevision != nil {
+			r.arrival = max(r.arrival, h.deps.FirstRevision(s.rpc.Context()))
+		}
 		if len(create.Key) == 0 { // an empty key stands for the lowest key
 			create.Key = []byte{0}
 		}

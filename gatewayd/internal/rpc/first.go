@@ -1,0 +1,63 @@
+package rpc
+
+import (
+	"context"
+
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/store"
+)
+
+// The first revision of a gateway is the revision of a linearizable read at the gateway's start. It includes every write
+// that was acknowledged before the start, although a store may still be replaying such writes. A watcher without a start
+// revision does not begin below it. Client writes wait for it, so a put that follows a create request has a later revision.
+
+// Run reads the first revision, and returns ctx's error when ctx ends. No write is proposed before that read has succeeded.
+func (p *Proposals) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		at, _, err := p.index.Wait(ctx)
+		var result store.Result
+		if err == nil { // no alarm and no permission check refuses this read
+			result, err = p.reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, store.FloorAt(at, 0))
+		}
+		if err == nil {
+			p.quorum.first.Store(result.Revision)
+			close(p.quorum.confirmed)
+			break
+		}
+		_ = clock.Sleep(ctx, cluster.RetryPause) // the loop checks ctx
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// awaitFirst is AwaitLeader that also waits for the first revision, all within one request timeout.
+func (q *Quorum) awaitFirst(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, q.limit)
+	defer cancel()
+	for {
+		changed := q.directory.Changed()
+		err := q.AwaitLeader(ctx)
+		if err != nil {
+			return err
+		}
+		select {
+		case <-q.confirmed:
+			return nil
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// FirstRevision waits for the gateway's first revision, however long the stores take to replay their logs. It returns 0 if
+// ctx ends, if the gateway is cut off, or if the members have elected no leader for three election timeouts.
+func (e *Edge) FirstRevision(ctx context.Context) int64 {
+	q := e.config.Quorum
+	for q.first.Load() == 0 && ctx.Err() == nil && !q.cutOff() && !e.leaderOverdue.Load() {
+		_ = clock.SleepOrWake(ctx, q.election/10, q.confirmed) // the loop checks ctx
+	}
+	return q.first.Load()
+}
