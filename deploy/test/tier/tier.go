@@ -39,6 +39,8 @@ const (
 	Compose Group = "compose"
 	// Memory tests need Docker, and load a member in a container with a memory limit.
 	Memory Group = "memory"
+	// Overload tests need the permission to create a cgroup, and overload servers that have a memory limit.
+	Overload Group = "overload"
 	// Soak tests need Docker, and keep a cluster under load to find resources that grow.
 	Soak Group = "soak"
 	// Browser tests need Chromium.

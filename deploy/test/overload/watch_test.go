@@ -1,0 +1,139 @@
+package overload
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
+)
+
+// stalledInHistory is watchers that start at different versions of one key, and read nothing. The watchers of every
+// eighth connection then read while the others stay frozen.
+func stalledInHistory(versions, size int) load {
+	return load{calls: 1200, frozen: true, finishEvery: fewConnections, prepare: func(r *run) action {
+		key := []byte("history")
+		req := put.with(&pb.PutRequest{Key: key, Value: value(size)})
+		first := r.revision() + 1
+		r.fill(versions, size, func(int) request { return req })
+		return func(c *caller) error {
+			skipped := int64(c.index % 7 * versions / 20)
+			return c.follow(key, first+skipped, skipped, int64(versions))
+		}
+	}}
+}
+
+// stalledUnderWrites is watchers that read nothing while their keys are written, and then all read. Few watchers share
+// a key, so the events exceed the server's memory even if it holds each event once.
+func stalledUnderWrites() load {
+	const versions = 4
+	const size = 512 << 10
+	return load{calls: 400, frozen: true, finishEvery: 1, prepare: func(r *run) action {
+		keys := 2 * r.target.percent
+		first := r.revision() + 1
+		data := value(size)
+		r.during = append(r.during, func() {
+			for i := range keys * versions {
+				req := put.with(&pb.PutRequest{Key: name("live", i%keys), Value: data})
+				r.eventually("a put of a watched key", func(ctx context.Context) error { return call(ctx, r.admin, req, nil) }, isRefusal)
+			}
+		})
+		return func(c *caller) error { return c.follow(name("live", c.index%keys), first, 0, versions) }
+	}}
+}
+
+// follow watches a key from a revision, and reads nothing until the thaw. It must then get each version after seen, up
+// to last, in order. After a refusal or a disconnect, it resumes behind its last event.
+func (c *caller) follow(key []byte, revision, seen, last int64) error {
+	attempt := func() error {
+		ctx, cancel := context.WithCancel(c.ctx)
+		defer cancel()
+		// Each watcher has a range of its own around the key, because equal watchers share their reads of the history.
+		creation := create(key, revision)
+		creation.GetCreateRequest().RangeEnd = fmt.Appendf(nil, "%s\x00%d", key, c.index)
+		receive, err := c.open(ctx, watch.with(creation))
+		if err != nil {
+			return err
+		}
+		err = c.freeze()
+		for err == nil && seen < last {
+			var events []*mvccpb.Event
+			events, err = receiveEvents(receive)
+			for _, event := range events {
+				if event.Kv.Version != seen+1 {
+					return fmt.Errorf("a watcher got version %d after version %d", event.Kv.Version, seen)
+				}
+				seen++
+				revision = event.Kv.ModRevision + 1
+				c.progress.Add(1)
+			}
+		}
+		return err
+	}
+	for {
+		err := attempt()
+		if err == nil || c.thaw == nil || (!isRefusal(err) && !isDisconnect(err)) {
+			return err
+		}
+		if c.freeze() != nil || !pause(c.ctx, 250*time.Millisecond) {
+			return c.ctx.Err()
+		}
+	}
+}
+
+// idleWatchers is streams that each create watchers of keys that nobody writes, and read all responses.
+func idleWatchers(streams, each int) load {
+	return load{calls: streams, prepare: func(*run) action {
+		var creations []proto.Message
+		for i := range each {
+			creations = append(creations, create(name("idle", i), 0))
+		}
+		req := watch.with(creations...)
+		return func(c *caller) error {
+			receive, err := c.open(c.ctx, req)
+			if err != nil {
+				return err
+			}
+			var refusal error
+			for {
+				_, err = receiveEvents(receive)
+				switch {
+				case err == nil:
+					c.progress.Add(1)
+				case errors.Is(err, errWatcherRefused): // the stream keeps its other watchers
+					refusal = err
+				case refusal != nil && c.ctx.Err() != nil:
+					return refusal
+				default:
+					return err
+				}
+			}
+		}
+	}}
+}
+
+func create(key []byte, revision int64) *pb.WatchRequest {
+	creation := &pb.WatchCreateRequest{Key: key, StartRevision: revision}
+	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: creation}}
+}
+
+// errWatcherRefused is the refusal of one watcher on a stream that stays open.
+var errWatcherRefused = fmt.Errorf("a watcher was canceled: %w", rpctypes.ErrGRPCRequestTooManyRequests)
+
+// receiveEvents reads one response of a watch stream. A canceled watcher is an error.
+func receiveEvents(receive receiver) ([]*mvccpb.Event, error) {
+	var response pb.WatchResponse
+	err := receive(&response)
+	switch {
+	case err != nil || !response.Canceled:
+		return response.Events, err
+	case response.Created && strings.Contains(response.CancelReason, rpctypes.ErrTooManyRequests.Error()):
+		return nil, errWatcherRefused
+	}
+	return nil, fmt.Errorf("a watcher was canceled: %q", response.CancelReason)
+}
