@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"io"
 	"log"
+	"math"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -145,7 +146,7 @@ func (b *attemptBody) Close() error {
 	return b.body.Close()
 }
 
-// connect returns a connection that accepts calls. It replaces a connection that got a GOAWAY.
+// connect returns the relay's connection to the gRPC server. It opens a connection for the first call, and after a GOAWAY.
 func (r *relay) connect(ctx context.Context) (*http2.ClientConn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,6 +165,12 @@ func (r *relay) connect(ctx context.Context) (*http2.ClientConn, error) {
 	}
 	transport.StrictMaxConcurrentStreams = true
 	near, far, err := bufferedPipe()
+	if err != nil {
+		return nil, err
+	}
+	// A gRPC server without a limit of streams announces none, and the transport would then assume 1,000. This frame
+	// precedes the server's own SETTINGS, so a limit that the server does announce replaces it.
+	err = http2.NewFramer(far, nil).WriteSettings(http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: math.MaxInt32})
 	if err != nil {
 		return nil, err
 	}

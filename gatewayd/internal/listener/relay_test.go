@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"slices"
@@ -60,6 +61,7 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 		}
 		io.WriteString(w, r.Proto)
 	})}
+	h.HTTP2 = &http.HTTP2Config{MaxConcurrentStreams: math.MaxInt32}
 	p.Relay(h)
 	listener.AcceptWrapped(h)
 	relay, requests := h.Handler, new(atomic.Int32)
@@ -194,6 +196,31 @@ func TestRelayClosesAConnectionThatGotAGoAwayWhileIdle(t *testing.T) {
 	case <-listener.ConnContext(first).Done():
 	case <-time.After(20 * time.Second):
 		t.Error("the gRPC server's connection outlives the client's")
+	}
+}
+
+func TestRelayCarriesThousandsOfStreams(t *testing.T) {
+	const streams = 3000
+	var connections sync.Map
+	f := newRelayFixture(t, true, func(ctx context.Context) { connections.Store(listener.ConnContext(ctx), true) })
+	for i := range streams {
+		stream, err := healthpb.NewHealthClient(f.conn).Watch(f.ctx, &healthpb.HealthCheckRequest{})
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		if err == nil && i%100 == 0 {
+			err = f.check("")
+		}
+		if err != nil {
+			t.Fatalf("with %d open streams: %v", i, err)
+		}
+	}
+	count := 0
+	for range connections.Range {
+		count++
+	}
+	if count != 1 {
+		t.Errorf("the gRPC server sees %d connections, and applies the limits of one client to each", count)
 	}
 }
 
