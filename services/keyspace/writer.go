@@ -156,14 +156,15 @@ func (w *Writer) Pause(revision int64) {
 	w.k.Committed(revision)
 }
 
-// Commit makes the command visible at a revision, and releases the lock. The revision stays the same if the
-// command wrote no key.
+// Commit ends the command, shows its changes to readers at a revision, and releases the lock. A command that has
+// written no key passes the present revision.
 func (w *Writer) Commit(revision int64) {
 	k := w.k
 	if k.mu.revision == 0 {
 		// What changed before the first command here was never remembered.
 		k.mu.forgotten = max(k.mu.forgotten, revision)
 	}
+	k.mu.recent.commit(revision)
 	k.mu.revision, k.mu.paused = revision, false
 	k.mu.spend(&k.config)
 	k.mu.Unlock()
