@@ -143,13 +143,21 @@ func (m *Machine) permitDeleteRange(c *command) error {
 	return m.state.Auth().Delete(c.caller, &r)
 }
 
+// permitTxn checks all operations of a transaction. It checks the keys of each lease once, however many puts name it.
 func (m *Machine) permitTxn(c *command) error {
 	var r etcdserverpb.TxnRequest
 	err := proto.Unmarshal(c.body, &r)
 	if err != nil {
 		return nil
 	}
-	return m.state.Auth().Txn(c.caller, &r, func(id int64) error { return m.permitLease(c.caller, id) })
+	checked := make(map[int64]bool)
+	return m.state.Auth().Txn(c.caller, &r, func(id int64) error {
+		if checked[id] {
+			return nil // a refusal would have ended the check
+		}
+		checked[id] = true
+		return m.permitLease(c.caller, id)
+	})
 }
 
 func (m *Machine) permitRevoke(c *command) error {

@@ -153,3 +153,31 @@ func (s *benched) restart(recall bool) {
 		}
 	}
 }
+
+// BenchmarkSmallTxn applies a transaction of two or three operations to 100 keys, and builds its response.
+func BenchmarkSmallTxn(b *testing.B) {
+	put := puts("k", 0)
+	del := deletes("k", 1)
+	for name, ops := range map[string][]*etcdserverpb.RequestOp{
+		"puts":         {put(1), put(2)},
+		"get":          {put(1), gets(1)},
+		"deletes":      {put(1), del(1), del(200)},
+		"page":         {put(1), lists("k", 1)(0)},
+		"count":        {put(1), counts(0)},
+		"range delete": {put(1), shortDeletes(200)},
+	} {
+		b.Run(name, func(b *testing.B) {
+			w := &world{t: b, complete: true, disk: rowstoretest.Memory(b).WithDefaultSizes(), next: make(map[uint64]uint64)}
+			w.load()
+			w.openSession()
+			for i := range 100 {
+				w.do(logpb.Command_PUT, put(i).GetRequestPut())
+			}
+			b.ReportAllocs()
+			for b.Loop() {
+				_, err := responseOf(w.do(logpb.Command_TXN_V2, &etcdserverpb.TxnRequest{Success: ops})).Build(b.Context())
+				must(b, err)
+			}
+		})
+	}
+}

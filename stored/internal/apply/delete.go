@@ -15,13 +15,14 @@ import (
 // may lack their values.
 type walk func(each func(*keyspace.Item) bool) error
 
-// walkOf returns the walk over the keys of a delete that exist in src after some changes.
-func walkOf(req *etcdserverpb.DeleteRangeRequest, src kv.Source, over []change) walk {
+// walkOf returns the walk over the keys of a delete that exist in src after the changes in over. The walk reads these
+// changes through index.
+func walkOf(req *etcdserverpb.DeleteRangeRequest, src kv.Source, over []change, index *overlay) walk {
 	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
 	return func(each func(*keyspace.Item) bool) error {
 		src := src
 		if len(over) > 0 {
-			src = &overlaid{base: src, over: over}
+			src = &overlaid{overlay: index, base: src, over: over}
 		}
 		if !single {
 			return src.Ascend(lo, hi, 0, each)
@@ -53,12 +54,12 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 	return result{body: op.appendDelete(nil)}, nil
 }
 
-// gatherDelete adds the deletes of the keys of a range that exist after the command's earlier changes, and returns
-// the response.
+// gatherDelete deletes the keys of a range that exist after the command's earlier changes. It adds either a change for
+// each key or one sweep, and returns the response.
 func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse, error) {
 	w := &m.write
 	earlier := slices.Clip(w.changes)
-	s, err := m.gatherWalk(walkOf(req, metadata{present{m}}, earlier))
+	s, err := m.gatherWalk(walkOf(req, metadata{present{m}}, earlier, &w.overlay))
 	op := opResponse{kind: fieldOpDelete}
 	if s != nil {
 		s.span = kv.SpanOf(req.Key, req.RangeEnd)
@@ -70,6 +71,9 @@ func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse
 	}
 	deletes := w.changes[len(earlier):]
 	op.deleted = int64(len(deletes))
+	if len(deletes) > 0 {
+		deletes[0].following = len(deletes) - 1
+	}
 	if req.PrevKv {
 		op.prev = make([]keyspace.Item, len(deletes))
 		for i := range deletes {
@@ -79,11 +83,14 @@ func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse
 	return op, err
 }
 
-// gatherWalk adds the delete of every key of a walk. If the keys do not fit in memory, it adds and returns a
-// sweep instead, which reads no value of a key that the keyspace has.
+// gatherWalk adds a delete for each key of a walk. If these deletes exceed the memory limit, it replaces them by one
+// sweep and returns that sweep. A sweep reads no value of a key that the keyspace has.
 func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
 	w := &m.write
-	before, bytesBefore := len(w.changes), w.bytes
+	before := len(w.changes)
+	bytesBefore := w.bytes
+	index := w.index
+	w.index = nil // the index gets the deletes only if they fit
 	fits := true
 	err := keys(func(it *keyspace.Item) bool {
 		if fits = heldBytes(it) <= m.room(); fits {
@@ -96,12 +103,17 @@ func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
 			c.prev, err = m.readStored(c.key)
 		}
 	}
+	w.index = index
 	if err != nil || fits {
+		for i := before; index != nil && i < len(w.changes); i++ {
+			index[string(w.changes[i].key)] = i
+		}
 		return nil, err
 	}
 	clear(w.changes[before:])
 	s := &sweep{walk: keys}
-	w.changes, w.bytes, w.index = append(w.changes[:before], change{sweep: s}), bytesBefore, nil
+	w.changes = append(w.changes[:before], change{sweep: s})
+	w.bytes = bytesBefore
 	w.sweeps++
 	return s, nil
 }

@@ -51,6 +51,11 @@
 // The call then reports a summary of the changed keys instead of its events, and gateways read the events
 // from the history. The rows, the hash and the responses are the same in both cases.
 //
+// # Cost of a transaction
+//
+// An operation finds the earlier changes of its transaction in an index (overlay.go). Its cost grows with the keys
+// that exist in its range, but only logarithmically with the number of other operations.
+//
 // # Goroutines
 //
 // The package starts no goroutine. The pipeline's lock protects the Machine, which is not safe for

@@ -3,119 +3,228 @@ package apply
 import (
 	"bytes"
 	"slices"
+	"sort"
+
+	"github.com/tidwall/btree"
 
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 )
 
-// overlaid is a Source with a transaction's changes laid over it. A sweep hides all keys of the base in its range.
+// scanMax is the number of changes that a lookup compares one by one. Short transactions therefore need no index.
+const scanMax = 32
+
+// overlay orders a transaction's changes by key, so that an operation does not examine all earlier changes. It indexes
+// the changes on demand and cannot go back: each call must pass at least the changes of the previous call. The
+// transaction, the commit of its sweeps and its response therefore each start with a new overlay.
+type overlay struct {
+	// indexed is the number of changes in puts and hidden.
+	indexed int
+	// puts has the index of each put that no later change has deleted.
+	puts btree.Map[string, int]
+	// hidden has the keys that need no read of the base: the changed keys, and spans in which the base has no keys.
+	// These spans merge the deletes around them, so that only the first range passes each delete.
+	hidden spanSet
+
+	// counted is the number of changes in replaced and swept. Only Count uses these three fields.
+	counted int
+	// replaced has keys of the base that were put or deleted.
+	replaced btree.Map[string, int]
+	// swept has the spans of sweeps, and spans in which all keys of the base are replaced.
+	swept spanSet
+}
+
+// index adds the changes that are not indexed yet.
+func (o *overlay) index(changes []change) {
+	for o.indexed < len(changes) {
+		c := &changes[o.indexed]
+		last := o.indexed + changes[o.indexed].following
+		span := kv.SpanOf(changes[last].key, nil)
+		if c.sweep != nil {
+			span = c.sweep.span
+		} else if last > o.indexed {
+			span.Lo = string(c.key)
+		}
+		o.hidden.add(span)
+		for _, put := range o.indexedPuts(span) {
+			o.puts.Delete(string(changes[put].key))
+		}
+		if c.item.Exists() {
+			o.puts.Set(span.Lo, o.indexed)
+		}
+		o.indexed = last + 1
+	}
+}
+
+// indexedPuts returns the indexed puts of a span.
+func (o *overlay) indexedPuts(span kv.Span) (puts []int) {
+	o.puts.Ascend(span.Lo, func(key string, put int) bool {
+		if span.EndsAfter(key) {
+			puts = append(puts, put)
+		}
+		return span.EndsAfter(key)
+	})
+	return puts
+}
+
+// putsWithin returns the indexes of the puts in a span that no change has replaced. changes must be all changes so far.
+func (o *overlay) putsWithin(changes []change, span kv.Span) []int {
+	if len(changes)-o.indexed > scanMax {
+		o.index(changes)
+	}
+	puts := slices.DeleteFunc(o.indexedPuts(span), func(put int) bool { return !changes[put].puts() })
+	for i := o.indexed; i < len(changes); i++ {
+		if changes[i].puts() && span.Contains(changes[i].key) {
+			puts = append(puts, i)
+		}
+	}
+	return puts
+}
+
+// get returns the version of a key after some changes. If known is false, the version is that of the base.
+func (o *overlay) get(changes []change, key []byte) (it keyspace.Item, known bool) {
+	if len(changes)-o.indexed > scanMax {
+		o.index(changes)
+	}
+	for i := len(changes) - 1; i >= o.indexed; i-- {
+		if c := &changes[i]; bytes.Equal(c.key, key) || (c.sweep != nil && c.sweep.span.Contains(key)) {
+			return c.item, true
+		}
+	}
+	if o.indexed == 0 {
+		return it, false
+	}
+	put, found := o.puts.Get(string(key))
+	if found {
+		return changes[put].item, true
+	}
+	next, found := o.hidden.next(string(key))
+	return it, found && next.Contains(key)
+}
+
+// overlaid is a Source with some changes of a transaction laid over it. The base is the state before the transaction.
 type overlaid struct {
+	*overlay
 	base kv.Source
 	over []change
 }
 
-// shows reports whether a change is the last one of its key among the changes of the overlay.
-func (s *overlaid) shows(c *change) bool {
-	return c.sweep == nil && (c.replacedBy == 0 || c.replacedBy >= len(s.over))
-}
-
 // Get implements kv.Source.
 func (s *overlaid) Get(key []byte) (keyspace.Item, error) {
-	for i := range s.over {
-		if c := &s.over[i]; s.shows(c) && bytes.Equal(c.key, key) {
-			return c.item, nil
-		}
-	}
-	if swept(s.over, key) {
-		return keyspace.Item{}, nil
+	it, known := s.get(s.over, key)
+	if known {
+		return it, nil
 	}
 	return s.base.Get(key)
 }
 
-// Ascend implements kv.Source.
-func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
-	over := s.sortedWithin(lo, hi)
-	if len(over) > 0 {
-		want = 0
+// unchanged reports whether a short transaction has no change in [lo, hi). Such a range needs no index.
+func (s *overlaid) unchanged(lo, hi []byte) bool {
+	within := func(c change) bool {
+		return c.sweep != nil || (bytes.Compare(c.key, lo) >= 0 && (hi == nil || bytes.Compare(c.key, hi) < 0))
 	}
-	return mvcc.Overlay(func(each func(*keyspace.Item) bool) (err error) {
-		s.unswept(lo, hi, func(lo, hi []byte) bool {
-			more := true
-			err = s.base.Ascend(lo, hi, want, func(it *keyspace.Item) bool {
-				more = each(it)
-				return more
-			})
-			return err == nil && more
-		})
-		return err
-	}, over, each)
+	return len(s.over) <= scanMax && s.hidden.ends.Len() == 0 && !slices.ContainsFunc(s.over, within)
 }
 
-// Count implements kv.Source.
-func (s *overlaid) Count(lo, hi []byte) (n int64, err error) {
-	s.unswept(lo, hi, func(lo, hi []byte) bool {
-		var part int64
-		part, err = s.base.Count(lo, hi)
-		n += part
-		return err == nil
-	})
-	for i := range s.over {
-		c := &s.over[i]
-		if !s.shows(c) || !mvcc.Within(c.key, lo, hi) {
+// Ascend implements kv.Source. It takes the hidden parts of the range from the puts, and the other parts from the base.
+func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) (err error) {
+	if s.unchanged(lo, hi) {
+		return s.base.Ascend(lo, hi, want, each)
+	}
+	s.index(s.over)
+	var found, more bool
+	visit := func(it *keyspace.Item) bool {
+		found = true
+		more = each(it)
+		return more
+	}
+	for part, hidden := range s.hidden.parts(kv.Span{Lo: string(lo), Hi: string(hi)}) {
+		found = false
+		more = true
+		if hidden {
+			s.puts.Ascend(part.Lo, func(key string, put int) bool { return part.EndsAfter(key) && visit(&s.over[put].item) })
+		} else {
+			err = s.base.Ascend([]byte(part.Lo), upperBound(part), want, visit)
+		}
+		if err != nil || !more {
+			return err
+		}
+		if !hidden && !found {
+			s.hidden.add(part)
+		}
+	}
+	return nil
+}
+
+// Count implements kv.Source. It counts the puts, and the keys of the base that are neither swept nor replaced.
+func (s *overlaid) Count(lo, hi []byte) (int64, error) {
+	if s.unchanged(lo, hi) {
+		return s.base.Count(lo, hi)
+	}
+	err := s.indexReplaced()
+	if err != nil {
+		return 0, err
+	}
+	s.index(s.over)
+	span := kv.Span{Lo: string(lo), Hi: string(hi)}
+	sum := countWithin(&s.puts, span)
+	for part, swept := range s.swept.parts(span) {
+		if swept {
 			continue
 		}
-		if c.item.Exists() {
-			n++
+		n, err := s.base.Count([]byte(part.Lo), upperBound(part))
+		if err != nil {
+			return 0, err
 		}
-		if c.prev.Exists() && !swept(s.over, c.key) {
-			n--
+		n -= countWithin(&s.replaced, part)
+		if n == 0 {
+			s.swept.add(part)
 		}
+		sum += n
 	}
-	return n, err
+	return sum, nil
 }
 
-// sortedWithin returns the changed keys of [lo, hi) in order, without those of sweeps.
-func (s *overlaid) sortedWithin(lo, hi []byte) (sorted []keyspace.Item) {
-	for i := range s.over {
-		if c := &s.over[i]; s.shows(c) && mvcc.Within(c.key, lo, hi) {
-			it := c.item
-			it.Key = c.key
-			sorted = append(sorted, it)
+// indexReplaced brings replaced and swept up to date. The sweep of a single key counts as a delete, because Count reads
+// the base once for each gap between two swept spans.
+func (s *overlaid) indexReplaced() error {
+	for ; s.counted < len(s.over); s.counted++ {
+		switch c := &s.over[s.counted]; {
+		case c.prev.Exists():
+			s.replaced.Set(string(c.key), s.counted)
+		case c.sweep == nil:
+		case c.sweep.span.Single():
+			n, err := s.base.Count([]byte(c.sweep.span.Lo), upperBound(c.sweep.span))
+			if err != nil {
+				return err
+			}
+			if n > 0 {
+				s.replaced.Set(c.sweep.span.Lo, s.counted)
+			}
+		default:
+			s.swept.add(c.sweep.span)
 		}
 	}
-	slices.SortFunc(sorted, func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
-	return sorted
+	return nil
 }
 
-// unswept calls each with the parts of [lo, hi) that no sweep hides, in order, until it returns false.
-func (s *overlaid) unswept(lo, hi []byte, each func(lo, hi []byte) bool) {
-	var hidden []kv.Span
-	for i := range s.over {
-		if sweep := s.over[i].sweep; sweep != nil {
-			hidden = append(hidden, sweep.span)
-		}
+// countWithin returns the number of a tree's keys in a span, by two binary searches.
+func countWithin(keys *btree.Map[string, int], span kv.Span) int64 {
+	first := func(reached func(key string) bool) int {
+		return sort.Search(keys.Len(), func(i int) bool {
+			key, _, _ := keys.GetAt(i)
+			return reached(key)
+		})
 	}
-	for _, h := range kv.Union(hidden) {
-		if hi != nil && h.Lo >= string(hi) {
-			break
-		}
-		if (string(lo) < h.Lo && !each(lo, []byte(h.Lo))) || h.Hi == "" {
-			return
-		}
-		lo = []byte(max(string(lo), h.Hi))
-	}
-	if hi == nil || bytes.Compare(lo, hi) < 0 {
-		each(lo, hi)
-	}
+	from := first(func(key string) bool { return key >= span.Lo })
+	to := first(func(key string) bool { return !span.EndsAfter(key) })
+	return int64(max(0, to-from))
 }
 
-// swept reports whether a key is in the range of a sweep among some changes.
-func swept(changes []change, key []byte) bool {
-	for i := range changes {
-		if s := changes[i].sweep; s != nil && s.span.Contains(key) {
-			return true
-		}
+// upperBound returns the end of a span in the form that a kv.Source takes.
+func upperBound(span kv.Span) []byte {
+	if span.Hi == "" {
+		return nil
 	}
-	return false
+	return []byte(span.Hi)
 }

@@ -21,7 +21,7 @@ func (s firstKeys) Ascend(lo, _ []byte, _ int, each func(*keyspace.Item) bool) e
 
 func TestEndedWalkDoesNotContinueBehindASweep(t *testing.T) {
 	for _, failure := range []error{nil, errors.New("the read failed")} {
-		s := overlaid{base: firstKeys{err: failure}, over: []change{{sweep: &sweep{span: kv.Span{Lo: "b", Hi: "c"}}}}}
+		s := overlaid{overlay: &overlay{}, base: firstKeys{err: failure}, over: []change{{sweep: &sweep{span: kv.Span{Lo: "b", Hi: "c"}}}}}
 		keys := ""
 		err := s.Ascend([]byte("a"), nil, 0, func(it *keyspace.Item) bool {
 			keys += string(it.Key)

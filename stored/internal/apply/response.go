@@ -53,6 +53,10 @@ type lazyTxn struct {
 	state *mvcc.State
 	txnResponse
 	bytes int
+	// reads is true if Build has to read a range, or the previous key-values of a sweep.
+	reads bool
+	// changes are all changes of the transaction if it has many ranges, and nil otherwise.
+	changes []change
 }
 
 // pendingRange is a range within a transaction: at a revision, with what the
@@ -67,23 +71,35 @@ type pendingRange struct {
 // Bytes implements outcome.Lazy.
 func (t *lazyTxn) Bytes() int { return t.bytes }
 
-// Build implements outcome.Lazy.
+// Build implements outcome.Lazy. It hides the keys that the transaction has created from the start. The previous
+// revision lacks these keys, but each range would have to look them up to find that out.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
 	if t.bytes > outcome.BodyBytesMax { // txn.keep has dropped items
 		return nil, errs.ErrOutcomeTooLarge
 	}
-	return t.append(ctx, nil, t.state, outcome.BodyBytesMax)
+	if !t.reads {
+		return t.append(ctx, nil, t.state, nil, outcome.BodyBytesMax)
+	}
+	index := &overlay{}
+	for i := range t.changes {
+		if c := &t.changes[i]; c.sweep == nil && !c.prev.Exists() {
+			index.hidden.add(kv.SpanOf(c.key, nil))
+		}
+	}
+	return t.append(ctx, nil, t.state, index, outcome.BodyBytesMax)
 }
 
-// append appends the TxnResponse without its header. It fails if b would exceed room bytes.
-func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, room int) ([]byte, error) {
+// append appends the TxnResponse without its header, and fails if b would exceed room bytes. All operations share
+// index, so they must be appended in order.
+func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, index *overlay, room int) ([]byte, error) {
 	if t.succeeded {
 		b = kv.AppendInt(b, fieldTxnSucceeded, 1)
 	}
 	for i := range t.ops {
 		op, start := &t.ops[i], len(b)
 		var err error
-		if b, err = op.append(ctx, b, state, room); err != nil {
+		b, err = op.append(ctx, b, state, index, room)
+		if err != nil {
 			return nil, err
 		}
 		if op.kind != 0 {
@@ -103,17 +119,19 @@ func enclose(b []byte, start int, field protowire.Number) []byte {
 	return slices.Insert(b, start, protowire.AppendVarint(tag, uint64(len(b)-start))...)
 }
 
-// append appends the response of one operation. room limits the length of b.
-func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, room int) ([]byte, error) {
+// append appends the response of one operation, and evaluates it first if it is a deferred range. room is the limit on
+// the length of b.
+func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, index *overlay, room int) ([]byte, error) {
 	switch o.kind {
 	case fieldOpTxn:
 		// Etcd fills in the outermost header only; a nested one is there, empty.
-		return o.txn.append(ctx, kv.AppendMessage(b, kv.FieldHeader, nil), state, room)
+		return o.txn.append(ctx, kv.AppendMessage(b, kv.FieldHeader, nil), state, index, room)
 	case fieldOpRange:
 		answer := o.ranged.answer
 		if answer == nil {
 			var err error
-			if answer, err = o.ranged.evaluate(ctx, state, room-len(b)); err != nil {
+			answer, err = o.ranged.evaluate(ctx, state, index, room-len(b))
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -126,7 +144,7 @@ func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, ro
 		return b, nil
 	case fieldOpDelete:
 		if b = kv.AppendHeader(b, o.revision); o.swept != nil {
-			return o.swept.append(b, room)
+			return o.swept.append(b, index, room)
 		}
 		return o.appendDelete(b), nil
 	default:
@@ -163,11 +181,12 @@ func (r *sweptResponse) Bytes() int {
 
 // Build implements outcome.Lazy.
 func (r *sweptResponse) Build(context.Context) ([]byte, error) {
-	return r.append(nil, outcome.BodyBytesMax)
+	return r.append(nil, &overlay{}, outcome.BodyBytesMax)
 }
 
-// append appends the DeleteRangeResponse without its header. It fails if b would exceed room bytes.
-func (r *sweptResponse) append(b []byte, room int) ([]byte, error) {
+// append appends the DeleteRangeResponse without its header, and fails if b would exceed room bytes. It reads the
+// transaction's earlier changes through index.
+func (r *sweptResponse) append(b []byte, index *overlay, room int) ([]byte, error) {
 	b = kv.AppendInt(b, fieldDeleted, r.keys)
 	if !r.req.PrevKv {
 		return b, nil
@@ -177,7 +196,7 @@ func (r *sweptResponse) append(b []byte, room int) ([]byte, error) {
 	}
 	const followingBytes = 64 << 10 // the rest of a transaction's response should not cause a copy
 	b = slices.Grow(b, r.fieldBytes+min(r.fieldBytes, followingBytes))
-	err := walkOf(r.req, r.state.At(r.revision), r.over)(func(it *keyspace.Item) bool {
+	err := walkOf(r.req, r.state.At(r.revision), r.over, index)(func(it *keyspace.Item) bool {
 		b = kv.AppendField(b, fieldDeletePrevKVs, it)
 		return true
 	})

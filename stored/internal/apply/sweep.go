@@ -29,12 +29,13 @@ type sweep struct {
 	bytes, fieldBytes int
 }
 
-// commitSweeps writes a revision that has sweeps, with the same rows as toRows. It first appends the keys' rows.
-// It then reads these rows back twice, for the history and for the keyspace, so its memory does not grow with the
-// number of keys.
+// commitSweeps writes a revision that has sweeps. The rows equal those that toRows would write. It appends the keys' rows
+// in the order of the changes, and then reads them back for the history and again for the keyspace. Its memory therefore
+// does not grow with the keys of a sweep.
 func (m *Machine) commitSweeps(changes []change) error {
 	rows := m.state.Rows
 	from, d := rows.End(), m.digest()
+	m.write.overlay = overlay{} // the walks begin again at the first change
 	for i := range changes {
 		switch c := &changes[i]; {
 		case c.sweep != nil:

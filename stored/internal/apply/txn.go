@@ -30,6 +30,7 @@ type txn struct {
 	swept []*sweep
 
 	ops, ranges int // that ran, in nested transactions too
+	deferred    int // ranges that the response reads
 }
 
 func (m *Machine) applyClientTxn(body []byte) (result, error) {
@@ -44,8 +45,8 @@ func (m *Machine) applyTxnV2(body []byte) (result, error) {
 	return m.applyTxn(logpb.Command_TXN_V2, body)
 }
 
-// applyTxn applies a transaction. Under NOSPACE it refuses a transaction that contains a put, except for a
-// COMPACTOR_TXN that is the transaction of Kubernetes' compactor.
+// applyTxn applies a transaction, and returns a response that is built when it is sent. NOSPACE refuses a transaction
+// that contains a put, unless it is a COMPACTOR_TXN in the form that Kubernetes' compactor sends.
 func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 	var req etcdserverpb.TxnRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
@@ -76,7 +77,12 @@ func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 	if t.ops > 1 {
 		m.effects.Txns++
 	}
-	return result{lazy: &lazyTxn{state: m.state, txnResponse: *response, bytes: t.bytes}}, nil
+	lazy := &lazyTxn{state: m.state, txnResponse: *response, bytes: t.bytes, reads: t.deferred > 0 || len(t.swept) > 0}
+	if t.deferred > scanMax {
+		lazy.changes = m.write.changes
+		m.write.kept = true
+	}
+	return result{lazy: lazy}, nil
 }
 
 // check validates the operations of the chosen branches, in order.
@@ -167,7 +173,8 @@ func (t *txn) keep(items []keyspace.Item) []keyspace.Item {
 	return items
 }
 
-// gatherPut adds a put. Only a TXN_V2 may put a key that it has deleted, and no transaction may put a key twice.
+// gatherPut adds a put, or returns why it is refused. A put must not follow a put of the same key. It may follow a delete
+// of the key only in a TXN_V2.
 func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	w := &t.m.write
 	earlier, changed := w.find(put.key)
@@ -178,7 +185,10 @@ func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if changed || (w.sweeps > 0 && prev.Exists() && swept(w.changes, put.key)) {
+	if !changed && w.sweeps > 0 && prev.Exists() {
+		_, changed = w.overlay.get(w.changes, put.key)
+	}
+	if changed {
 		return t.recreate(put, prev), nil
 	}
 	t.m.gatherPut(put, prev)
@@ -211,17 +221,11 @@ func (t *txn) recreate(put *putRequest, stored keyspace.Item) error {
 	return nil
 }
 
-// gatherDelete deletes the keys of a range that exist after the transaction's earlier changes. Only a TXN_V2 may
-// delete a key that it has put.
+// gatherDelete adds a delete, or returns why it is refused. In a TXN_V2 the delete replaces the earlier puts in its
+// range. The other kinds refuse such a delete.
 func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) (reason, err error) {
 	w := &t.m.write
-	span := kv.SpanOf(req.Key, req.RangeEnd)
-	var puts []int
-	for i := range w.changes {
-		if c := &w.changes[i]; c.puts() && span.Contains(c.key) {
-			puts = append(puts, i)
-		}
-	}
+	puts := w.overlay.putsWithin(w.changes, kv.SpanOf(req.Key, req.RangeEnd))
 	if len(puts) > 0 && !t.v2 {
 		return rpctypes.ErrGRPCDuplicateKey, nil
 	}
@@ -244,7 +248,7 @@ func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) 
 	return nil, nil
 }
 
-// gatherRange evaluates a range of one current key. Any other range is evaluated after the commit.
+// gatherRange reads a single key of the current revision at once. It leaves any other range to the response.
 func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	changes := t.m.write.changes
 	p := &pendingRange{req: req, revision: req.Revision}
@@ -255,6 +259,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	o.ranged = p
 	t.bytes += proto.Size(req) + opOverheadBytes
 	if len(req.RangeEnd) > 0 || req.Revision > 0 {
+		t.deferred++
 		return nil
 	}
 	src := t.src
@@ -262,20 +267,24 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 		src = metadata{present{t.m}}
 	}
 	var err error
-	p.answer, err = kv.Range(&overlaid{base: src, over: p.over}, req, 0)
+	p.answer, err = kv.Range(&overlaid{overlay: &t.m.write.overlay, base: src, over: p.over}, req, 0)
 	if err == nil {
 		p.answer.Items = t.keep(p.answer.Items)
 	}
 	return err
 }
 
-// evaluate reads the range after the transaction was applied. A range that has begun outlasts ctx, because the client
-// cannot repeat a write to get its response.
-func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, room int) (*kv.Ranged, error) {
+// evaluate reads the range after the commit. index is shared by the operations of one response. ctx does not end a
+// range that has begun, because the client cannot repeat a write to get its response.
+func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, index *overlay, room int) (*kv.Ranged, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
-	r, err := kv.Range(&overlaid{base: state.At(p.revision).For(p.req), over: p.over}, p.req, max(room, 1))
+	var src kv.Source = state.At(p.revision).For(p.req)
+	if p.req.Revision <= 0 {
+		src = &overlaid{overlay: index, base: src, over: p.over}
+	}
+	r, err := kv.Range(src, p.req, max(room, 1))
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,9 @@ type write struct {
 	// kept is true if a response refers to changes, so that the next command must not reuse them.
 	kept bool
 	// index finds the changes of long commands by key.
-	index   map[string]int
+	index map[string]int
+	// overlay serves the reads that follow changes. It is reset for the commit of sweeps, which repeats these reads.
+	overlay overlay
 	learned []keyspace.Item
 	// learnedBytes is the memory of learned.
 	learnedBytes int64
@@ -59,6 +61,8 @@ type change struct {
 	// replacedBy is the index of the next change of the same key, or 0. A revision has only the last change of each
 	// key. The earlier changes stay in the list for the ranges between them.
 	replacedBy int
+	// following is set in the first change of a range delete. It is the number of the delete's other changes.
+	following int
 }
 
 // puts reports whether the change is a put that no later change has replaced.
@@ -84,7 +88,7 @@ func (m *Machine) room() int { return m.heldMax - m.effects.Bytes - m.write.byte
 // indexAbove is how many changes are looked through one by one.
 const indexAbove = 8
 
-// begin forgets the changes of the command before.
+// begin discards the changes of the previous command, and their indexes.
 func (w *write) begin() {
 	if w.kept || cap(w.changes) > scratchMax {
 		w.changes = nil
@@ -95,6 +99,9 @@ func (w *write) begin() {
 	w.kept, w.recreated = false, false
 	w.bytes, w.sweeps = 0, 0
 	w.index = nil
+	if w.overlay.indexed > 0 {
+		w.overlay = overlay{}
+	}
 }
 
 // find returns the index of the last change of a key. It ignores sweeps.

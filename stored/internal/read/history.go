@@ -108,10 +108,13 @@ type historian struct {
 	told   int
 }
 
-// wants reports whether a key is in the requested range.
+// wants reports whether the request names a key, either alone or within its range.
 func (h *historian) wants(key []byte) bool {
 	lo, hi, single := kv.Bounds(h.request.Key, h.request.RangeEnd)
-	return single && string(key) == string(lo) || !single && mvcc.Within(key, lo, hi)
+	if single {
+		return string(key) == string(lo)
+	}
+	return string(key) >= string(lo) && (hi == nil || string(key) < string(hi))
 }
 
 // yields tells whether the reader, at a revision, should leave the cores to those who are up to
