@@ -1,6 +1,9 @@
 package kv
 
 import (
+	"slices"
+
+	"github.com/tidwall/btree"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/adt"
@@ -32,75 +35,87 @@ func mayOverlap(ops []*etcdserverpb.RequestOp) bool {
 	return len(ops) > 1 || len(ops) == 1 && ops[0].GetRequestTxn() != nil
 }
 
-// changes are the keys that operations put and the spans that they delete.
+// changes are the keys that some operations put, and the spans that they delete.
 type changes struct {
-	puts    map[string]bool
+	puts    btree.Set[string]
 	deletes []kv.Span
+	deleted adt.IntervalTree // has the same spans as deletes; nil if there are none
 }
 
-// changesOf collects what a branch may change, nested transactions included.
-func changesOf(ops []*etcdserverpb.RequestOp) (changes, error) {
-	c := changes{puts: make(map[string]bool)}
-	deleted := adt.NewIntervalTree()
-	remove := func(spans ...kv.Span) {
-		for _, s := range spans {
-			deleted.Insert(adt.NewStringAffineInterval(s.Lo, s.Hi), nil)
-		}
-		c.deletes = append(c.deletes, spans...)
-	}
-	// put refuses a key unless it was put by a branch that excludes this one.
-	put := func(key string, excluded map[string]bool) error {
-		if (c.puts[key] && !excluded[key]) || deleted.Intersects(adt.NewStringAffinePoint(key)) {
-			return rpctypes.ErrGRPCDuplicateKey
-		}
-		c.puts[key] = true
-		return nil
-	}
+func (c *changes) size() int { return c.puts.Len() + len(c.deletes) }
 
+func (c *changes) addDelete(s kv.Span) {
+	if c.deleted == nil {
+		c.deleted = adt.NewIntervalTree()
+	}
+	c.deleted.Insert(adt.NewStringAffineInterval(s.Lo, s.Hi), nil)
+	c.deletes = append(c.deletes, s)
+}
+
+// touches reports whether a key is put or deleted.
+func (c *changes) touches(key string) bool {
+	return c.puts.Contains(key) || (c.deleted != nil && c.deleted.Intersects(adt.NewStringAffinePoint(key)))
+}
+
+// touchesPutOf reports whether c puts or deletes a key that later puts. It iterates over the smaller of the two.
+func (c *changes) touchesPutOf(later *changes) bool {
+	if later.size() < c.size() {
+		return slices.ContainsFunc(later.puts.Keys(), c.touches)
+	}
+	return slices.ContainsFunc(c.puts.Keys(), later.puts.Contains) || slices.ContainsFunc(c.deletes, func(s kv.Span) (found bool) {
+		later.puts.Ascend(s.Lo, func(key string) bool {
+			found = s.EndsAfter(key)
+			return false
+		})
+		return found
+	})
+}
+
+// merge adds the changes of other, which must not be used afterwards. It copies the smaller of the two into the
+// larger, so that a deeply nested change is not copied at every level.
+func (c *changes) merge(other *changes) {
+	if c.size() < other.size() {
+		*c, *other = *other, *c
+	}
+	for _, key := range other.puts.Keys() {
+		c.puts.Insert(key)
+	}
+	for _, s := range other.deletes {
+		c.addDelete(s)
+	}
+}
+
+// changesOf returns what a branch and its nested transactions may change, or an error if two changes conflict. Like
+// etcd, it takes the deletes first, then the nested transactions, and then the puts.
+func changesOf(ops []*etcdserverpb.RequestOp) (c changes, err error) {
 	for _, op := range ops {
-		if del := op.GetRequestDeleteRange(); del != nil {
-			remove(spanOf(del))
+		if op.GetRequestDeleteRange() != nil {
+			c.addDelete(spanOf(op.GetRequestDeleteRange()))
 		}
 	}
 	for _, op := range ops {
-		if nested := op.GetRequestTxn(); nested != nil {
-			if err := nestedChanges(nested, put, remove); err != nil {
-				return c, err
-			}
+		if op.GetRequestTxn() == nil {
+			continue
 		}
+		nested, successErr := changesOf(op.GetRequestTxn().Success)
+		failure, failureErr := changesOf(op.GetRequestTxn().Failure)
+		nested.merge(&failure)
+		if successErr != nil || failureErr != nil || c.touchesPutOf(&nested) {
+			return c, rpctypes.ErrGRPCDuplicateKey
+		}
+		c.merge(&nested)
 	}
 	for _, op := range ops {
-		if p := op.GetRequestPut(); p != nil {
-			if err := put(string(p.Key), nil); err != nil {
-				return c, err
-			}
+		if op.GetRequestPut() == nil {
+			continue
 		}
+		key := string(op.GetRequestPut().Key)
+		if c.touches(key) {
+			return c, rpctypes.ErrGRPCDuplicateKey
+		}
+		c.puts.Insert(key)
 	}
 	return c, nil
-}
-
-func nestedChanges(r *etcdserverpb.TxnRequest, put func(string, map[string]bool) error, remove func(...kv.Span)) error {
-	success, err := changesOf(r.Success)
-	if err != nil {
-		return err
-	}
-	failure, err := changesOf(r.Failure)
-	if err != nil {
-		return err
-	}
-	for key := range success.puts {
-		if err := put(key, nil); err != nil {
-			return err
-		}
-	}
-	for key := range failure.puts {
-		if err := put(key, success.puts); err != nil {
-			return err
-		}
-	}
-	remove(success.deletes...)
-	remove(failure.deletes...)
-	return nil
 }
 
 // spanOf returns the half-open span that etcd's check assumes for a delete. The check takes the range end "\x00"
