@@ -306,10 +306,10 @@ func (r *run) report(duration time.Duration) {
 		r.peakAnonymous.Load()>>20, r.peakSockets.Load()>>20, counts, other, duration.Seconds())
 	_, exited := r.Exited(r.target.process)
 	if exited || r.oomKills() > 0 {
-		r.t.Fatalf("the server has died; OOM kills in its cgroup: %d", r.oomKills())
+		r.t.Errorf("the server has died; OOM kills in its cgroup: %d", r.oomKills())
 	}
-	texts := slices.Sorted(maps.Keys(r.outcomes))
-	for _, text := range texts[:min(len(texts), 5)] {
+	texts := slices.SortedFunc(maps.Keys(r.outcomes), func(a, b string) int { return r.outcomes[b] - r.outcomes[a] })
+	for _, text := range texts[:min(len(texts), 4)] {
 		r.t.Errorf("%d times %s", r.outcomes[text], text)
 	}
 }

@@ -24,8 +24,9 @@ func table() []row {
 	smallPuts := finite(60_000, smallPut)
 	one := func(l load) []load { return []load{l} }
 	return []row{
-		{name: "stalled-history-small", loads: one(stalledInHistory(8000, 400))},
-		{name: "stalled-history-large", loads: one(stalledInHistory(24, 256<<10))},
+		{name: "stalled-history-small", loads: one(stalledInHistory(8000, 400, 101))},
+		{name: "stalled-history-large", loads: one(stalledInHistory(24, 256<<10, 101))},
+		{name: "stalled-history-burst", loads: one(stalledInHistory(24, 256<<10, 1))},
 		{name: "stalled-live", loads: one(stalledUnderWrites())},
 		{name: "watch-streams", loads: one(idleWatchers(50_000, 1))},
 		{name: "watchers", loads: one(idleWatchers(40, 40_000))},
@@ -61,7 +62,7 @@ func table() []row {
 		{name: "hashes", loads: one(hashes())},
 
 		// Each load of a row has an equal share of its calls.
-		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(lockRequest)}},
+		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(lockRequest)}},
 	}
 }
 

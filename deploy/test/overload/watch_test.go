@@ -14,14 +14,18 @@ import (
 )
 
 // stalledInHistory is watchers that start at different versions of one key, and read nothing. The watchers of every
-// eighth connection then read while the others stay frozen.
-func stalledInHistory(versions, size int) load {
+// eighth connection then read while the others stay frozen. Watchers that arrive together share their reads of the
+// history, so they arrive in the given number of waves.
+func stalledInHistory(versions, size, waves int) load {
+	const waveEvery = 125 * time.Millisecond
 	return load{calls: 1200, frozen: true, finishEvery: fewConnections, prepare: func(r *run) action {
 		key := []byte("history")
 		req := put.with(&pb.PutRequest{Key: key, Value: value(size)})
 		first := r.revision() + 1
 		r.fill(versions, size, func(int) request { return req })
 		return func(c *caller) error {
+			pause(c.ctx, time.Duration(c.index%waves)*waveEvery)
+			c.progress.Add(1)
 			skipped := int64(c.index % 7 * versions / 20)
 			return c.follow(key, first+skipped, skipped, int64(versions))
 		}
@@ -53,10 +57,7 @@ func (c *caller) follow(key []byte, revision, seen, last int64) error {
 	attempt := func() error {
 		ctx, cancel := context.WithCancel(c.ctx)
 		defer cancel()
-		// Each watcher has a range of its own around the key, because equal watchers share their reads of the history.
-		creation := create(key, revision)
-		creation.GetCreateRequest().RangeEnd = fmt.Appendf(nil, "%s\x00%d", key, c.index)
-		receive, err := c.open(ctx, watch.with(creation))
+		receive, err := c.open(ctx, watch.with(create(key, revision)))
 		if err != nil {
 			return err
 		}
