@@ -239,8 +239,8 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WindowBytes:   b.session.WindowBytes,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, Callers: s.auth,
-		StoresRespond: func() bool { return !b.directory.Applied().IsZero() },
-		Supports:      func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
+		StoreReaches: stores.Reaches,
+		Supports:     func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
 	})
 	s.lease = lease.New(lease.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,

@@ -47,7 +47,8 @@ type Request struct {
 	// Overdue is a member that has already had the request for Patience, or 0. Ask calls it first, and the next
 	// server at once.
 	Overdue uint64
-	// Long marks a call at a store that works for long before it answers. The store's heartbeats then count as progress.
+	// Long marks a call at a store that works for long before it answers. The store's heartbeats then count as
+	// progress, unless the store is behind: the call may then be waiting for an entry that never arrives.
 	Long bool
 	// Stream leaves the context of the call that has answered open until the context of Ask ends.
 	Stream bool
@@ -217,7 +218,7 @@ func (a *asker[T]) nextDeadline(now time.Time) <-chan time.Time {
 		}
 	}
 	for _, at := range a.running {
-		if !a.Long && !at.overdue {
+		if !a.isLong(at) && !at.overdue {
 			consider(at.began.Add(a.Patience))
 		}
 	}
@@ -234,7 +235,13 @@ func (a *asker[T]) progresses(at *attempt[T]) bool {
 	if at.overdue || a.To == Stored && a.view.StoreEjected(at.member) {
 		return false
 	}
-	return a.Long || time.Since(at.began) < a.Patience
+	return a.isLong(at) || time.Since(at.began) < a.Patience
+}
+
+// isLong reports whether the heartbeats of a call's store count as progress.
+func (a *asker[T]) isLong(at *attempt[T]) bool {
+	m, _ := a.view.Member(at.member)
+	return a.Long && !m.storeLags
 }
 
 // onReply reports whether the result of a call is an answer. It records any other result, and gives the penalties.

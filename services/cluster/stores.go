@@ -149,7 +149,8 @@ func (all stores) furthest() (id logid.ID) {
 	return id
 }
 
-// eject marks, in a View that is not published yet, who is worse off than the best of the voters.
+// eject completes a View that is not published yet. It ejects the stores whose health is worse than that of the best
+// voter, and marks the stores that are behind.
 func (all stores) eject(v View) View {
 	of := func(m Member) health {
 		if s := all[m.Id]; s != nil {
@@ -165,6 +166,7 @@ func (all stores) eject(v View) View {
 	}
 	for i, m := range v.Members {
 		v.Members[i].StoreEjected = of(m) > best
+		v.Members[i].storeLags = of(m) == behind
 	}
 	return v
 }

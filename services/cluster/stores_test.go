@@ -206,3 +206,32 @@ func TestStoreWithAbandonedEntriesIsEjected(t *testing.T) {
 		})
 	}
 }
+
+// The furthest store has failed, so the other two stay behind, and neither is ejected.
+func TestLongCallLeavesAStoreThatIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, stores := withStores(t, 0)
+		stoppedAt := uint64(time.Now().UnixMilli())
+		for i, s := range stores[:2] {
+			s.has.Store(new(ailment(func(h *storepb.Heartbeat) (*storepb.Heartbeat, error) {
+				h.Applied.Index = stoppedAt + uint64(i)
+				return h, nil
+			})))
+		}
+		time.Sleep(time.Second)
+		stores[2].has.Store(new(ailment(silent)))
+		time.Sleep(2 * time.Second)
+		stays(t, d, 1, 2)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		_, err := cluster.Ask(ctx, d, cluster.Request{Prefer: 1, Long: true}, func(ctx context.Context, member uint64) (struct{}, error) {
+			if member == 1 {
+				<-ctx.Done()
+			}
+			return struct{}{}, ctx.Err()
+		})
+		if err != nil {
+			t.Errorf("the second store was not asked: %v", err)
+		}
+	})
+}

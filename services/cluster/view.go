@@ -37,6 +37,8 @@ type Member struct {
 	// StoreEjected: its store is dead, silent or behind, and a voter's is better off. It is
 	// not asked, and left by those who use it.
 	StoreEjected bool
+	// storeLags is true if its store is behind a position that another store has reported. It may still be the best store.
+	storeLags bool
 	// Status is the last that its consensusd sent, nil before the first.
 	// Positions in it are as old as that message.
 	Status *consensuspb.Status

@@ -102,6 +102,7 @@ type member struct {
 	conn             grpc.ClientConnInterface
 	lessor           *leased.Leased
 	stop, stopLessor func()
+	closeStorePort   func()
 }
 
 // address returns a member's address in the fabric. No socket listens there.
@@ -177,6 +178,7 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	daemons.Services[1].Register(storeServer)
 	daemons.Services[1].Register(server)
 	m.lessor.Register(server)
+	m.closeStorePort = storeServer.Stop
 	m.conn, c.members[i] = server.Conn(), m
 	return func() {
 		stopOthers := run(t, daemons.Run)

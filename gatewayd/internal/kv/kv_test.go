@@ -135,7 +135,7 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: callers,
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		WindowBytes:   func() int { return int(g.windowBytes.Load()) },
-		StoresRespond: func() bool { return true },
+		StoreReaches:  func(context.Context, store.Floor) bool { return true },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")

@@ -112,7 +112,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 	}
 	var bytes int64
 	parts := make([][]byte, 1, 16) // the first is for the header
-	err = s.scanChunks(ctx, &r.Msg, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
+	err = s.scanChunks(ctx, &r.Msg, floor, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) > 0 {
 			parts = append(parts, c.Kvs)
 		}
@@ -134,16 +134,18 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 	return &codec.Response{Parts: parts, Spent: true}, nil
 }
 
-// scanChunks passes a range from a store to each. A store may take any time, but the scan times out if no chunk arrives
-// within the request timeout while no store responds.
-func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
+// scanChunks passes a range from a store to each. floor is the floor of req. The store may take as long as the client
+// waits. After a request timeout without a chunk, the scan times out if no store can serve it.
+func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, floor store.Floor, req *storepb.ScanRequest,
+	each func(*storepb.ScanChunk) error,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var steps atomic.Int64 // odd while each runs
 	go func() {
 		for seen := int64(0); clock.Sleep(ctx, s.Edge.RequestTimeout()) == nil; {
 			now := steps.Load()
-			if now == seen && now%2 == 0 && !s.StoresRespond() {
+			if now == seen && now%2 == 0 && !s.canServe(ctx, floor) && steps.Load() == now {
 				cancel()
 			}
 			seen = now
