@@ -113,6 +113,8 @@ type Guard struct {
 	news       chan uint64   // version that the bus told of
 	announced  atomic.Uint64 // latest version seen on the change feed
 	hashing    chan struct{}
+	hashQueue  atomic.Int64                    // callers that wait for hashing
+	hashTime   atomic.Int64                    // duration of the last hash, in nanoseconds
 	misread    atomic.Pointer[misreadPassword] // see compareInitial
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
 	next   atomic.Pointer[round]

@@ -66,15 +66,33 @@ func (g *Guard) hash(ctx context.Context, password string) (hashed string, err e
 	return hashed, err
 }
 
-// costly runs what takes a core for a tenth of a second, some at a time.
+// costly runs f, which computes a bcrypt hash. Only a few hashes run at a time, and callers wait in the order of arrival.
+//
+// Under overload, the oldest caller is about to time out, so its hash would be wasted. Such a caller gives up its turn if
+// others are waiting, if it has waited for more than half of its time, and if the rest is shorter than two hashes. It then
+// fails at its deadline, as at an overloaded etcd. clientv3 would repeat the call at once after an earlier timeout.
 func (g *Guard) costly(ctx context.Context, f func() error) error {
+	arrived := time.Now()
+	g.hashQueue.Add(1)
 	select {
 	case g.hashing <- struct{}{}:
-		defer func() { <-g.hashing }()
-		return f()
 	case <-ctx.Done():
+		g.hashQueue.Add(-1)
 		return status.FromContextError(ctx.Err()).Err()
 	}
+	othersWait := g.hashQueue.Add(-1) > 0
+	began := time.Now()
+	deadline, limited := ctx.Deadline()
+	if othersWait && limited && deadline.Sub(began) < min(began.Sub(arrived), 2*time.Duration(g.hashTime.Load())) {
+		<-g.hashing
+		<-ctx.Done()
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	defer func() {
+		g.hashTime.Store(int64(time.Since(began)))
+		<-g.hashing
+	}()
+	return f()
 }
 
 // AuthEnable implements etcdserverpb.AuthServer, as do all that follow.
