@@ -23,11 +23,11 @@ type shares struct {
 	ring  int64 // recent events, which every write fills
 
 	// These are empty unless clients or the cluster are slow. The gateway refuses or delays requests beyond them.
-	unsent     int64 // large responses that clients have not read
-	waiting    int64 // requests that wait in one admission queue
-	inflight   int64 // writes that are proposed and not applied
-	watchers   int64 // the watchers of one connection
-	unfinished int64 // requests that clients have not finished sending
+	unsent   int64 // large responses that clients have not read
+	waiting  int64 // requests that wait in one admission queue
+	inflight int64 // writes that are proposed and not applied
+	watchers int64 // the watchers of one connection
+	clients  int64 // everything that clients hold; without a budget, only their unfinished requests
 }
 
 // shares divides the memory budget. A size that the configuration names replaces its share.
@@ -38,7 +38,7 @@ func (c *Config) shares() shares {
 		cache:  budget / 4,
 		ring:   min(max(budget/64, mib), 64*mib),
 		unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib,
-		unfinished: cmp.Or(c.UnfinishedBytesMax, c.MemoryBudget/2, 4096*mib),
+		clients: cmp.Or(c.UnfinishedBytesMax, c.MemoryBudget/2, 8192*mib),
 	}
 	// The default budget is not a limit, and so no reason to refuse requests.
 	if c.MemoryBudget != 0 {
@@ -55,6 +55,7 @@ func (c *Config) shares() shares {
 	}
 	if c.UnsentBytesMax != FromBudget {
 		s.unsent = c.UnsentBytesMax
+		s.clients = max(s.clients, s.unsent/5*8) // one use takes at most five eighths
 	}
 	return s
 }

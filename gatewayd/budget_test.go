@@ -13,15 +13,15 @@ func TestSharesOfTheBudget(t *testing.T) {
 		want shares
 	}{
 		"no budget keeps the limits on requests of release 0.1.0": {
-			want: shares{cache: 64 * mib, ring: 4 * mib, unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib, unfinished: 4096 * mib},
+			want: shares{cache: 64 * mib, ring: 4 * mib, unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib, clients: 8192 * mib},
 		},
 		"a budget limits every part": {
 			args: []string{"--memory-budget=192MiB"},
-			want: shares{cache: 48 * mib, ring: 3 * mib, unsent: 64 * mib, waiting: 96 * mib, inflight: 24 * mib, watchers: 96 * mib, unfinished: 96 * mib},
+			want: shares{cache: 48 * mib, ring: 3 * mib, unsent: 64 * mib, waiting: 96 * mib, inflight: 24 * mib, watchers: 96 * mib, clients: 96 * mib},
 		},
 		"flags override shares, and the largest request fits the queue": {
 			args: []string{"--memory-budget=32MiB", "--cache-bytes=0", "--watch-ring-bytes=0", "--unsent-bytes=1GiB"},
-			want: shares{unsent: 1024 * mib, waiting: 16 * mib, inflight: 4 * mib, watchers: 16 * mib, unfinished: 16 * mib},
+			want: shares{unsent: 1024 * mib, waiting: 16 * mib, inflight: 4 * mib, watchers: 16 * mib, clients: 1024 * mib / 5 * 8},
 		},
 	} {
 		cfg, fs := DefaultConfig(), pflag.NewFlagSet(name, pflag.ContinueOnError)

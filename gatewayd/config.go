@@ -126,7 +126,8 @@ type Config struct {
 	WatchRingBytesMax int
 	// UnsentBytesMax bounds the large answers that clients have not read.
 	UnsentBytesMax int64
-	// UnfinishedBytesMax limits the memory of requests that clients have not finished sending; 0 selects half of MemoryBudget.
+	// UnfinishedBytesMax limits the memory of requests that clients have not finished sending. With a MemoryBudget, it also
+	// limits their calls, streams, watchers and unread events. 0 selects half of MemoryBudget.
 	UnfinishedBytesMax int64
 	// CacheBytes bounds the memory for keys that reads are answered from without
 	// asking a store; 0 is none.

@@ -84,7 +84,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	})
 	binding := identity.NewBinding(selector, edge, b.reader, c.ElectionTimeout)
 	stores := feed.NewStores(directory, binding.Member, b.session.Attached)
-	s := newServices(c, d, b, edge, binding, stores)
+	s := newServices(c, d, b, edge, binding, stores, listeners.Budget())
 	s.load.Counts = func() (int64, int64) { return listeners.ClientConns(), s.watch.Watchers() }
 	s.auth.Clients = listeners.ClientConns
 	edge.CheckCaller, edge.Observers = s.auth.CheckCaller, append(edge.Observers, logs...)
@@ -117,7 +117,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	metrics.Sources{
 		Directory: directory, Edge: edge, Proposals: b.proposals, Indexer: b.indexer, Codec: front.codec, Feed: changes, Cache: s.cache,
 		Renewer: b.renewer, ReachesQuorum: s.health.ReachesQuorum, AuthRevision: s.auth.Revision, Overview: s.overview.Recent,
-		Gateways: s.fleet.Registered, StalenessMax: c.StalenessMax, Version: Version, StorageVersion: StorageVersion,
+		Budget: listeners.Budget(), Gateways: s.fleet.Registered, StalenessMax: c.StalenessMax, Version: Version, StorageVersion: StorageVersion,
 	}.Register(d.Metrics)
 	exchange := wireExchange(c, d, s, edge, binding, changes)
 	return []daemon.Stage{
@@ -201,7 +201,7 @@ func newBackend(c Config, d Deps, directory *cluster.Directory, name string, mem
 	return b
 }
 
-func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.Binding, stores *feed.Stores) (s services) {
+func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.Binding, stores *feed.Stores, budget *flow.Budget) (s services) {
 	shares := c.shares()
 	s.maintenance = maintenance.New(maintenance.Deps{
 		Edge: edge, Directory: b.directory, Reader: b.reader, Session: b.proposals, Index: b.indexes, LeaderIndex: b.indexer,
@@ -231,10 +231,10 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 	edge.Observers = append(edge.Observers, meter.Observe)
 	s.watch = watch.New(limits, watch.Deps{
 		Log: d.Log, Metrics: d.Metrics, Floor: edge.Floor.Revision, History: stores.History, Authorize: s.auth.Watch, Load: meter,
-		MayReopen: s.auth.MayWatchAgain, Notes: s.fleet, FirstRevision: edge.FirstRevision,
+		MayReopen: s.auth.MayWatchAgain, Notes: s.fleet, FirstRevision: edge.FirstRevision, Budget: budget,
 		Header: func(revision int64) *etcdserverpb.ResponseHeader { return edge.Header(revision, 0) },
 	})
-	s.unsent = &flow.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Log: d.Log}
+	s.unsent = &flow.Unsent{BytesMax: shares.unsent, WaitingBytesMax: shares.waiting / 2, Budget: budget, Log: d.Log}
 	s.kv = kv.New(kv.Config{RequestBytesMax: c.RequestBytesMax, TxnOpsMax: c.TxnOpsMax, WaitingBytesMax: shares.waiting}, kv.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WindowBytes:   b.session.WindowBytes,

@@ -13,12 +13,12 @@ import (
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 const (
@@ -272,7 +272,7 @@ func outcome(err error, canceled, frozen, outage bool) string {
 	return "error: " + addresses.ReplaceAllString(err.Error(), "ADDRESS")
 }
 
-func isRefusal(err error) bool { return errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) }
+func isRefusal(err error) bool { return errors.Is(err, errs.ErrRequestTooManyRequests) }
 
 func isDisconnect(err error) bool {
 	return status.Code(err) == codes.Unavailable && !strings.Contains(err.Error(), "etcdserver: ")

@@ -24,11 +24,16 @@ type Traffic struct{ Received, Sent atomic.Int64 }
 // NewCodec returns the codec for grpc.ForceServerCodecV2.
 func NewCodec() Codec { return Codec{encoding.GetCodecV2(grpcproto.Name), &Traffic{}} }
 
-// Marshal implements encoding.CodecV2.
+// Marshal implements encoding.CodecV2. It avoids gRPC's pool, which gives 1 MiB to every message above 32 KiB.
 func (c Codec) Marshal(v any) (b mem.BufferSlice, err error) {
-	if e, ok := v.(Encoded); ok {
-		b = e.Buffers()
-	} else {
+	switch m := v.(type) {
+	case Encoded:
+		b = m.Buffers()
+	case proto.Message:
+		var encoded []byte
+		encoded, err = proto.Marshal(m)
+		b = mem.BufferSlice{mem.SliceBuffer(encoded)}
+	default:
 		b, err = c.CodecV2.Marshal(v)
 	}
 	c.Sent.Add(int64(b.Len()))
@@ -79,6 +84,7 @@ type Decoded interface {
 // Decoded implements Decoded.
 func (r *Request[M, P]) Decoded() (proto.Message, int) { return r.Message(), len(r.Raw) }
 
+// receive decodes raw, unless the screen refuses it. A large request shares its keys and values with raw.
 func (r *Request[M, P]) receive(raw []byte) error {
 	r.Raw = raw
 	if r.screen != nil {
@@ -86,7 +92,11 @@ func (r *Request[M, P]) receive(raw []byte) error {
 			return nil
 		}
 	}
-	return proto.Unmarshal(raw, P(&r.Msg))
+	err := proto.Unmarshal(raw, P(&r.Msg))
+	if err == nil && len(raw) >= SharedBytesMin {
+		share(P(&r.Msg).ProtoReflect(), raw)
+	}
+	return err
 }
 
 // Response is an encoded message in parts; the parts must not change once it

@@ -19,6 +19,7 @@ type Claim struct {
 	unsent *Unsent
 	call   context.Context
 	write  bool
+	stream bool // the claim is for a RangeStream, and has a fixed size
 
 	// The mutex of unsent guards the remaining fields.
 	account *account // nil until the claim is first counted
@@ -47,6 +48,13 @@ func (u *Unsent) ClaimWrite(ctx context.Context) (c *Claim, ok bool) {
 	return c, ok
 }
 
+// ClaimStream returns a Claim for the bytes that a store sends ahead of a RangeStream's client. If ok is false, the caller
+// must call Wait before it starts the scan. Without a Budget, a stream never waits.
+func (u *Unsent) ClaimStream(ctx context.Context, bytes int64) (c *Claim, ok bool) {
+	c = &Claim{unsent: u, call: ctx, stream: true}
+	return c, u.Budget == nil || c.Grow(bytes)
+}
+
 // lock locks the Unsent, and finds the account of c.
 func (c *Claim) lock() {
 	c.unsent.mu.Lock()
@@ -67,11 +75,11 @@ func (c *Claim) poolFor(bytes int64) *pool {
 // expectedLocked estimates the size of a response that is not built yet.
 func (c *Claim) expectedLocked() int64 {
 	switch a := c.account; {
-	case c.write && a.small.bytes == 0: // a lone write needs no pacing, and should not take room from others
+	case c.write && a.small.bytes == 0 && c.unsent.Budget == nil: // only a Budget needs to pace lone writes
 		return unsentBytesMin
 	case c.write:
 		return a.answerBytes
-	case c.pool == &a.large: // an abandoned scan has shown only a part of its size
+	case c.pool == &a.large && !c.stream: // an abandoned scan has shown only a part of its size
 		return max(c.refused, c.unsent.BytesMax/4)
 	}
 	return c.refused

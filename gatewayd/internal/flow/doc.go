@@ -1,9 +1,13 @@
-// Package flow limits the memory that slow or stopped clients hold in a gateway.
+// Package flow limits the memory that clients hold in a gateway.
 //
-//   - Unfinished counts requests that clients have not finished sending.
-//   - Unsent counts responses that clients have not read. A handler takes a Claim for each response, and waits for room.
+//   - Budget is the one account for all clients of a process with a memory budget. Each gRPC call and JSON request is a
+//     Call in it, from its headers until its response has left. The Call covers the request, the watchers of a stream and
+//     the messages that the client has not read. Without room, work waits or is refused.
+//   - Unsent counts large responses that clients have not read. A handler takes a Claim for each response, and waits for
+//     room. Its total is part of the Budget.
+//   - Unfinished counts requests that clients have not finished sending. It also applies without a Budget.
 //
-// Both close connections as a last resort, because gRPC and net/http cannot drop what they have buffered. The package
+// All three close connections as a last resort, because gRPC and net/http cannot drop what they have buffered. The package
 // admission has another job: it shares the cluster's capacity among complete requests, and closes nothing.
 //
 // # The waits of a request
@@ -21,6 +25,7 @@
 //	the HTTP/2 handshake of gRPC              server.newGRPCServer        2 min
 //	a stream, with --max-concurrent-streams   the client                  none
 //	an HTTP/1 header                          server.newAPIServer         5 min; 30 s on other HTTP listeners
+//	a turn, for a request above the window    Call.awaitRequest           5 min
 //	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
 //	a body, on other HTTP listeners           server.withBodyDeadline     30 s
 //	a connection that admission has paused    listener.Conn.Pause         that of the request that paused it
@@ -33,11 +38,13 @@
 //	a quorum that confirms users and roles    authn.Guard.confirm         1 s; 250 ms for keep-alives, or without auth
 //	then any store, if that fails             authn.Guard.askStore        the same again
 //	a quorum or a store that the call needs   authn.Guard                 the request timeout
+//	a turn to hash a password                 authn.Guard.costly          none
 //
 // A write:
 //
 //	room for a response with values           Claim.Wait                  5 min
 //	admission, above 1 KiB                    kv.Server.commit            the request timeout
+//	a leader and the first revision           rpc.Quorum.awaitFirst       the request timeout
 //	the delay near the space quota            rpc.Proposals               100 ms
 //	the session's window and the outcome      session.Session             the request timeout
 //	the other gateways, after an auth change  authn                       55 ms; 550 ms after AuthEnable
@@ -47,15 +54,18 @@
 //	the read index                            rpc.ReadIndexes             the request timeout
 //	admission of several keys                 kv.Server.admit             5 min
 //	a cache that is behind the read index     cache                       10 ms, then a store serves the read
-//	the store                                 kv.Server.readStore         none while a store responds; else the request timeout
+//	the store                                 kv.Server.readStore         none while a store can serve it; else 1 to 2 request timeouts
 //	one of the connection's 8 RangeStreams    kv.Server.streamChunks      5 min
+//	room for a RangeStream, with a Budget     Claim.Wait                  5 min
 //	admission of a scan, or of each chunk     kv.Server.admit             5 min
-//	the chunks of a scan                      kv.Server.scanChunks        none while a store responds; else 1 to 2 request timeouts
+//	the chunks of a scan                      kv.Server.scanChunks        the same as for the store
 //	room for the response                     Claim.Wait                  5 min, then the read starts again
 //
 // Other calls:
 //
 //	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
+//	a new watcher, for the first revision     rpc.Edge.FirstRevision      none with a leader; else 3 election timeouts
+//	a watcher, for room for its events        watch.Hub.feedStarved       none; the Budget closes stalled connections
 //	a resumed watcher, for its note           watch                       5 s
 //	a keep-alive, for the primary lessor      lease.Renewer               the request timeout
 //	a physical compaction                     kv.Server                   none
@@ -65,7 +75,7 @@
 //
 // After the handler:
 //
-//	the client, which reads the response      gRPC, net/http              none; 5 s without progress while Unsent is full
+//	the client, which reads the response      gRPC, net/http              none; 5 s without progress while memory is short
 //
 // A gateway that reaches no quorum for an election timeout refuses writes and linearizable reads without a wait. When a
 // gateway stops, it ends streams, locks and the waits for admission and room at once. Other calls get 1 s.

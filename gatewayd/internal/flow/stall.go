@@ -22,7 +22,7 @@ const progressBytesMin = 16 << 10
 
 // scheduleLocked keeps ticks running while the limit is exceeded or an overdraft is in use.
 func (u *Unsent) scheduleLocked() {
-	if !u.ticking && (u.total > u.BytesMax || u.overdraft != nil) {
+	if !u.ticking && (u.total > u.limitLocked() || u.overdraft != nil) {
 		u.ticking = true
 		time.AfterFunc(tickInterval, u.tick)
 	}
@@ -55,8 +55,9 @@ func (u *Unsent) closeStalledLocked() {
 		}
 	}
 	slices.SortFunc(stalled, func(a, b *account) int { return cmp.Compare(b.held(), a.held()) })
+	limit := u.limitLocked()
 	for _, a := range stalled {
-		if u.total <= u.BytesMax || bytes <= u.BytesMax/2 {
+		if u.total <= limit || bytes <= limit/2 {
 			return
 		}
 		bytes -= u.share(a)

@@ -23,10 +23,13 @@ const (
 // requests for as long as the client likes. Unfinished is safe for concurrent use.
 //
 // It has one rule: while the connections hold more than BytesMax, the connection that holds the most is closed, silent
-// connections first. The largest connection counts half while it sends, because a client interleaves its concurrent
-// requests, so that none finishes before the others. A connection within intakeAllowanceBytes is never closed.
+// connections first. A connection within intakeAllowanceBytes is never closed.
+//
+// A Budget delays or refuses requests before they reach that limit. Only senders that are too slow for a turn remain.
 type Unfinished struct {
 	BytesMax int64
+	// Budget is nil if the process has no memory budget.
+	Budget *Budget
 	// Log reports closed connections.
 	Log *slog.Logger
 
@@ -35,16 +38,23 @@ type Unfinished struct {
 	holders map[*intake]int64 // the bytes that each connection holds beyond its allowance
 }
 
-// Accommodate raises BytesMax, if necessary, so that one message of the given size fits in gRPC and in JSON.
-func (u *Unfinished) Accommodate(messageBytes int64) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.BytesMax = max(u.BytesMax, 2*jsonFactor*messageBytes)
+// NewUnfinished returns the limit for a gateway's clients. If budgeted is true, it has a Budget of the same size. The size
+// is bytesMax, or more if that is too little for a request of messageBytesMax in JSON.
+func NewUnfinished(bytesMax, messageBytesMax int64, budgeted bool, log *slog.Logger) *Unfinished {
+	u := &Unfinished{BytesMax: max(bytesMax, budgetBytesMin, 2*jsonFactor*messageBytesMax), Log: log}
+	if budgeted {
+		u.Budget = NewBudget(u.BytesMax, messageBytesMax, log)
+	}
+	return u
 }
 
-// Listener returns a listener whose connections u counts and may close. It must lie below TLS.
+// Listener returns a listener whose connections u and its Budget count and may close. It must lie below TLS.
 func (u *Unfinished) Listener(l net.Listener) net.Listener {
-	return wrapping{l, func(conn net.Conn) net.Conn { return &intake{Conn: conn, limit: u} }}
+	return wrapping{l, func(conn net.Conn) net.Conn {
+		c := &intake{Conn: conn, limit: u}
+		u.Budget.open(c)
+		return c
+	}}
 }
 
 // wrapping is a listener that wraps each connection.
@@ -68,6 +78,8 @@ type intake struct {
 
 	held   atomic.Int64
 	closed atomic.Bool
+
+	tenant
 
 	inHeader    atomic.Bool  // the next bytes belong to an HTTP/1 header
 	headerBytes atomic.Int64 // the part of held for that header
@@ -96,6 +108,7 @@ func (c *intake) Read(b []byte) (int, error) {
 	c.reading.Store(true)
 	n, err := c.Conn.Read(b)
 	c.reading.Store(false)
+	c.bytesRead.Add(int64(n))
 	received := c.received.Add(int64(n))
 	if received >= silentBytesMax {
 		c.waitingSince.Store(nil)
@@ -110,16 +123,25 @@ func (c *intake) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// Write implements net.Conn.
+func (c *intake) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.bytesWritten.Add(int64(n))
+	return n, err
+}
+
 // Close implements net.Conn.
 func (c *intake) Close() error {
 	c.closed.Store(true)
 	c.limit.recount(c)
+	c.limit.Budget.forget(c)
 	return c.Conn.Close()
 }
 
+// silent reports whether the client has stopped sending. A client that waits for a turn has not.
 func (c *intake) silent(now time.Time) bool {
 	since := c.waitingSince.Load()
-	return c.reading.Load() && since != nil && now.Sub(*since) >= silenceMin
+	return c.reading.Load() && c.queued.Load() == 0 && since != nil && now.Sub(*since) >= silenceMin
 }
 
 // add changes the memory that the connection holds. It ignores a nil intake.
@@ -152,11 +174,7 @@ func (u *Unfinished) recount(c *intake) {
 	u.holders[c] = excess
 	u.total += excess
 	for u.total > u.BytesMax {
-		victim, silent := u.victimLocked()
-		if !silent && u.total-u.holders[victim]/2 <= u.BytesMax {
-			return
-		}
-		u.evictLocked(victim, silent)
+		u.evictLocked(u.victimLocked())
 	}
 }
 

@@ -57,18 +57,21 @@ func (remote) RemoteAddr() net.Addr { return &net.TCPAddr{Port: 1} }
 func serveCounted(t *testing.T, u *Unfinished, register func(*grpc.Server)) net.Conn {
 	s := grpc.NewServer(
 		grpc.Creds(listener.Credentials(new(atomic.Int64), 0)), grpc.InTapHandle(BeginCall), grpc.ForceServerCodecV2(codec.NewCodec()),
-		grpc.StaticStreamWindowSize(2*mib), grpc.StaticConnWindowSize(2*mib),
+		grpc.StaticStreamWindowSize(2*mib), grpc.StaticConnWindowSize(2*mib), grpc.ReadBufferSize(0),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: -1}),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-			Received(ctx, req)
+			err := u.Budget.Received(ctx, req)
+			if err != nil {
+				return nil, err
+			}
 			return handler(ctx, req)
 		}),
-		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-			return handler(srv, CountStream(stream, info))
+		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+			return u.Budget.ServeStream(stream, func(counted grpc.ServerStream) error { return handler(srv, counted) })
 		}))
 	register(s)
 	l := bufconn.Listen(mib)
-	go s.Serve(GRPC(u.Listener(wrapping{l, func(conn net.Conn) net.Conn { return remote{conn} }}), 2*mib))
+	go s.Serve(GRPC(u.Listener(wrapping{l, func(conn net.Conn) net.Conn { return remote{conn} }})))
 	t.Cleanup(s.Stop)
 	conn, err := l.Dial()
 	if err != nil {
@@ -158,7 +161,7 @@ func TestUnfinishedCallsAreCounted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				u := newUnfinished(100 * mib)
+				u := unbudgeted(100 * mib)
 				c := newRawClient(t, u)
 				for range 8 {
 					step(c)
@@ -194,7 +197,7 @@ func TestOldConnectionHoldsNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				u := newUnfinished(100 * mib)
+				u := unbudgeted(100 * mib)
 				client := newRawClient(t, u)
 				client.call(watch, nil, false) // stays open
 				for range c.times {
@@ -213,7 +216,7 @@ func TestOldConnectionHoldsNothing(t *testing.T) {
 // A client learns of a refusal only after it has sent a window of its message.
 func TestRemainsOfARefusedCallAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newUnfinished(100 * mib)
+		u := unbudgeted(100 * mib)
 		c := newRawClient(t, u)
 		c.call(put, binary.BigEndian.AppendUint32([]byte{0}, 100*mib), false)
 		synctest.Wait()
@@ -233,7 +236,7 @@ func TestUnreadResponseToACompressedRequestIsCounted(t *testing.T) {
 		unsent := &Unsent{BytesMax: 100 * mib}
 		value := make([]byte, mib)
 		rand.Read(value)
-		conn := serveCounted(t, newUnfinished(mib), func(s *grpc.Server) {
+		conn := serveCounted(t, unbudgeted(mib), func(s *grpc.Server) {
 			s.RegisterService(codec.Service("a", []grpc.MethodDesc{
 				codec.Unary("a", "b", func(ctx context.Context, _ *codec.Request[pb.PutRequest, *pb.PutRequest]) (*codec.Response, error) {
 					r := &codec.Response{Parts: [][]byte{value}}

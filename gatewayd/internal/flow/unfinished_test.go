@@ -13,7 +13,7 @@ import (
 
 const mib = 1 << 20
 
-func newUnfinished(bytesMax int64) *Unfinished {
+func unbudgeted(bytesMax int64) *Unfinished {
 	return &Unfinished{BytesMax: bytesMax, Log: slog.New(slog.DiscardHandler)}
 }
 
@@ -39,7 +39,7 @@ func holder(t *testing.T, u *Unfinished, held int64, bytesPerSecond int) *intake
 
 func TestSilentConnectionsAreClosedFirstAndLargestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newUnfinished(10 * mib)
+		u := unbudgeted(10 * mib)
 		slow, trickle := holder(t, u, 4*mib, silentBytesMax), holder(t, u, 3*mib, 17)
 		stopped, small := holder(t, u, 2*mib, 0), holder(t, u, intakeAllowanceBytes, 0)
 		time.Sleep(10 * time.Minute)
@@ -63,7 +63,7 @@ func TestSilentConnectionsAreClosedFirstAndLargestFirst(t *testing.T) {
 
 func TestNewRequestOnAnIdleConnectionIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newUnfinished(4 * mib)
+		u := unbudgeted(4 * mib)
 		scraper, stopped := holder(t, u, 0, 0), holder(t, u, 2*mib, 0)
 		time.Sleep(time.Hour)
 		scraper.add(3 * mib)
@@ -75,10 +75,11 @@ func TestNewRequestOnAnIdleConnectionIsNotSilent(t *testing.T) {
 
 func TestPausedConnectionIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		u := newUnfinished(10 * mib)
+		u := unbudgeted(10 * mib)
 		server, _ := net.Pipe()
 		paused := &intake{Conn: server, limit: u} // nobody reads from it
-		paused.add(12 * mib)
+		paused.add(9 * mib)
+		holder(t, u, mib/2, 0)
 		time.Sleep(time.Minute)
 		holder(t, u, mib, mib)
 		if paused.closed.Load() {
@@ -87,22 +88,16 @@ func TestPausedConnectionIsNotSilent(t *testing.T) {
 	})
 }
 
-func TestOneBulkLoadMayHoldTwiceTheLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		u := newUnfinished(10 * mib)
-		c := holder(t, u, 2*u.BytesMax, mib)
-		if c.closed.Load() {
-			t.Error("the connection was closed")
-		}
-		c.add(mib)
-		if !c.closed.Load() || u.total != 0 {
-			t.Errorf("closed is %t, and %d bytes remain", c.closed.Load(), u.total)
-		}
-	})
+func TestLargestMessageFitsInEveryLimit(t *testing.T) {
+	const message = 32 * mib
+	u := NewUnfinished(mib, message, true, nil)
+	if min(u.BytesMax, u.Budget.Usage().Limit) < 4*message {
+		t.Errorf("the limits are %d and %d bytes, less than the message takes in JSON", u.BytesMax, u.Budget.Usage().Limit)
+	}
 }
 
 func TestCompleteBodyIsNotCounted(t *testing.T) {
-	c := &intake{limit: newUnfinished(100 * mib)}
+	c := &intake{limit: unbudgeted(100 * mib)}
 	body := &Body{ReadCloser: io.NopCloser(bytes.NewReader(make([]byte, mib))), intake: c, bytesMax: mib}
 	io.CopyN(io.Discard, body, mib-1)
 	partial := c.held.Load()
@@ -114,7 +109,7 @@ func TestCompleteBodyIsNotCounted(t *testing.T) {
 
 func TestUploadsThatFitTheLimitStayConnected(t *testing.T) {
 	const clients = 60
-	u := newUnfinished(clients * mib)
+	u := unbudgeted(clients * mib)
 	text := make([]byte, mib+intakeAllowanceBytes-spareBytesMax)
 	for i := 1; i <= clients+1; i++ {
 		server, _ := net.Pipe()

@@ -16,8 +16,6 @@ const (
 	smallBytesMax = 2 << 20
 	// allowanceBytes is how many bytes of small responses a connection may hold, whatever the other connections hold.
 	allowanceBytes = 1 << 20
-	// callBytes estimates the memory of a waiting call without its request.
-	callBytes = 16 << 10
 )
 
 // Unsent limits the memory of responses that clients have not read. gRPC queues a unary response whole and keeps it
@@ -26,14 +24,16 @@ const (
 // A connection gets another response while it holds less than what is left of BytesMax, so one connection stops at
 // half. Three further rules keep clients that do not read from blocking the others:
 //
-//  1. Each connection has an allowance for small responses and for the responses to writes.
-//  2. Connections without a large response take turns to exceed BytesMax by one. Such an overdraft ends when its
+//  1. Each connection has an allowance for small responses and for the responses to writes, while the Budget has room.
+//  2. Connections without such a response take turns to exceed BytesMax by one. Such an overdraft ends when its
 //     response is sent, or after overdraftTicks.
 //  3. While BytesMax is exceeded, connections that accept no data are closed (stall.go).
 type Unsent struct {
 	BytesMax int64
 	// WaitingBytesMax limits the memory of the calls that wait for room on a connection whose client does not read.
 	WaitingBytesMax int64
+	// Budget counts the total, and may lower the limit. It may be nil.
+	Budget *Budget
 	// Log reports closed connections.
 	Log *slog.Logger
 
@@ -130,16 +130,19 @@ func (u *Unsent) setLocked(c *Claim, p *pool, bytes int64) {
 	u.total += u.share(c.account)
 }
 
+// limitLocked returns BytesMax, or less while other uses leave less of the Budget.
+func (u *Unsent) limitLocked() int64 { return min(u.BytesMax, u.Budget.setResponses(u.total)) }
+
 // admitLocked reports whether the pool of c has room for c, which must be empty. It may give the overdraft to c.
 func (u *Unsent) admitLocked(c *Claim) bool {
 	switch a := c.account; {
 	case a.closed:
 		return false
-	case a.held() < u.BytesMax-u.total:
+	case a.held() < u.limitLocked()-u.total:
 		return true
-	case c.pool == &a.small:
-		return a.small.bytes < allowanceBytes
-	case a.large.bytes == 0 && u.overdraft == nil:
+	case c.pool == &a.small && a.small.bytes < allowanceBytes && u.total < u.Budget.setResponses(u.total):
+		return true
+	case c.pool.bytes == 0 && u.overdraft == nil:
 		u.overdraft, u.overdraftAge, c.granted = c, 0, true
 		return true
 	}
@@ -163,6 +166,7 @@ func (u *Unsent) settleLocked() {
 		}
 		turn = next
 	}
+	u.Budget.setResponses(u.total)
 	u.scheduleLocked()
 }
 

@@ -26,6 +26,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // newAPI returns a handler that turns JSON requests, streams and WebSockets into calls on conn.
@@ -67,7 +68,25 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 			mux.ServeHTTP(w, r)
 		}
 	}
-	return sockets{http.HandlerFunc(route), c.BodyBytesMax}, nil
+	return sockets{budgeted(mux, route), c.BodyBytesMax}, nil
+}
+
+// budgeted passes the requests for which the memory budget has room to next, and refuses the others. It closes their HTTP/1
+// connections, which take as much memory as a request.
+func budgeted(mux *runtime.ServeMux, next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		err := flow.ServeJSON(w, r, next)
+		if err == nil {
+			return
+		}
+		if r.ProtoMajor == 1 {
+			// Many clients read the response only after they have sent all. The body of a stream has no length and no end.
+			_, _ = io.CopyN(io.Discard, r.Body, min(r.ContentLength, flow.DiscardBytesMax))
+			w.Header().Set("Connection", "close")
+		}
+		_, marshaler := runtime.MarshalerForRequest(mux, r)
+		writeError(runtime.NewServerMetadataContext(r.Context(), runtime.ServerMetadata{}), mux, marshaler, w, r, err)
+	}
 }
 
 // requestBody is the body of a request, and the function that ends the request's call.
@@ -108,7 +127,7 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 		}
 		body.NextMessage()
 		err := decode()
-		if errors.Is(err, errMessageTooLarge) {
+		if errors.Is(err, errMessageTooLarge) || errors.Is(err, errs.ErrRequestTooManyRequests) {
 			body.cancel(err)
 		}
 		if socket, ok := body.ReadCloser.(*io.PipeReader); ok && err != nil {

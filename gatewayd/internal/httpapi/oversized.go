@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
-)
 
-// skipBytesMax limits how much of a refused message is read.
-const skipBytesMax = 1 << 30
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/services/errs"
+)
 
 // errMessageTooLarge begins gRPC's error for a message above the server's limit.
 var errMessageTooLarge = errors.New("grpc: received message larger than max")
@@ -26,7 +26,7 @@ var errMessageTooLarge = errors.New("grpc: received message larger than max")
 // Many clients read the response only after they have sent the whole request. They would see a reset connection
 // if the server responded earlier.
 func (b bounded) refuse(message io.Reader, cause error) error {
-	size := skipMessage(bufio.NewReader(io.LimitReader(message, skipBytesMax)))
+	size := skipMessage(bufio.NewReader(io.LimitReader(message, flow.DiscardBytesMax)))
 	if size > b.messageBytesMax {
 		return fmt.Errorf("%w (%d vs. %d)", errMessageTooLarge, size, b.messageBytesMax)
 	}
@@ -81,12 +81,15 @@ func skipString(r *bufio.Reader) (length int64) {
 	}
 }
 
-// restoreRefusal returns gRPC's error if a message that was too large has ended the call ctx, and otherwise err. The
+// restoreRefusal returns the refusal of a message if that has ended the call ctx, and otherwise err. The
 // generated handlers report every error of a decoder as InvalidArgument, and ignore it in a stream.
 func restoreRefusal(ctx context.Context, err error) error {
 	cause := context.Cause(ctx)
-	if errors.Is(cause, errMessageTooLarge) {
+	switch {
+	case errors.Is(cause, errMessageTooLarge):
 		return status.Error(codes.ResourceExhausted, cause.Error())
+	case errors.Is(cause, errs.ErrRequestTooManyRequests):
+		return cause
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -39,13 +40,22 @@ func (s *Server) rangeStream(r *rangeRequest, stream grpc.ServerStream) error {
 	return rpc.ReadError(ctx, s.streamChunks(ctx, r, stream, floor))
 }
 
-// streamChunks is admitted once for each chunk, so that a client that stops reading delays only its own connection.
+// streamChunks sends the chunks of a range. It first waits for room for the chunks that a store sends ahead. It is admitted
+// once for each chunk, so a client that stops reading takes no turn from other scans.
 func (s *Server) streamChunks(ctx context.Context, r *rangeRequest, stream grpc.ServerStream, floor store.Floor) error {
 	open, err := s.admit(ctx, s.queues.streams, 1, readDelayMax)
 	if err != nil {
 		return err
 	}
 	defer open.Release()
+	claim, ok := s.Unsent.ClaimStream(ctx, int64(dial.StreamWindowBytes+s.config.RequestBytesMax))
+	defer claim.Attach(nil)
+	if !ok {
+		err = s.waitForRoom(ctx, claim)
+		if err != nil {
+			return err
+		}
+	}
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
 		return err

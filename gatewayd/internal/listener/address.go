@@ -51,14 +51,14 @@ func ClientAddress(ctx context.Context) string {
 	return forwarded[0]
 }
 
-// Forward returns the context for a call of the gateway to itself. It replaces any address that the client has sent.
-func Forward(ctx context.Context) context.Context {
+// Forward returns the metadata for a call of the gateway to itself. It replaces any address that the client has sent.
+func Forward(ctx context.Context) metadata.MD {
 	md, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {
 		md = metadata.MD{}
 	}
 	md.Set(forwardedKey, ClientAddress(ctx))
-	return metadata.NewOutgoingContext(ctx, md)
+	return md
 }
 
 // Proxied reports whether the call ctx has passed an HTTP proxy. Go's reverse proxy fails the requests that meet a GOAWAY,

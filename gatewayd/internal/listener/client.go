@@ -115,7 +115,7 @@ type client struct {
 
 	mu struct {
 		sync.Mutex
-		frames frames    // that the server has written
+		frames Frames    // that the server has written
 		due    bool      // a GOAWAY is to be sent at the frame's end
 		sent   time.Time // the last GOAWAY, or the connection's begin
 	}
@@ -146,10 +146,11 @@ func (c *client) Write(b []byte) (int, error) {
 	defer c.mu.Unlock()
 	n, err := c.Conn.Write(b)
 	c.control.Written.Add(int64(n))
-	goesAway := c.mu.frames.follow(b[:n])
-	if goesAway {
-		c.drain()
-	}
+	c.mu.frames.Follow(b[:n], func([]byte, bool) {
+		if c.mu.frames.Header.Type == frameGoAway {
+			c.drain()
+		}
+	})
 	if err == nil && c.mu.due {
 		err = c.maybeSendLocked()
 	}
@@ -170,7 +171,7 @@ func (c *client) sendAway(again time.Duration) {
 }
 
 func (c *client) maybeSendLocked() error {
-	if !c.mu.frames.between() {
+	if !c.mu.frames.Between() {
 		return nil
 	}
 	c.mu.due = false

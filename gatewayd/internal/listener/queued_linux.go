@@ -9,15 +9,25 @@ import (
 
 // queuedBytes returns the bytes in the kernel's send queue of conn, or 0 if conn is closed or has no socket.
 func queuedBytes(conn net.Conn) int64 {
+	var bytes int
+	control(conn, func(fd int) { bytes, _ = unix.IoctlGetInt(fd, unix.SIOCOUTQ) }) // bytes stays 0 on failure
+	return int64(bytes)
+}
+
+// LimitQueue keeps the kernel from accepting data for a TCP connection while it has about the given bytes to send. Data
+// that is on its way to the client does not count, so the limit does not slow a distant client.
+func LimitQueue(conn net.Conn, bytes int) {
+	control(conn, func(fd int) { _ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, bytes) }) // it fails on a Unix socket
+}
+
+// control calls f with the socket of conn, unless conn is closed or has no socket.
+func control(conn net.Conn, f func(fd int)) {
 	socket, ok := Find[syscall.Conn](conn)
 	if !ok {
-		return 0
+		return
 	}
 	raw, err := socket.SyscallConn()
-	if err != nil {
-		return 0
+	if err == nil {
+		_ = raw.Control(func(fd uintptr) { f(int(fd)) }) // it fails if conn is closed
 	}
-	var bytes int
-	_ = raw.Control(func(fd uintptr) { bytes, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) }) // bytes stays 0 on failure
-	return int64(bytes)
 }

@@ -30,6 +30,12 @@ func tlsConn(conn net.Conn) *tls.Conn {
 	return secure
 }
 
+// Relayed reports whether the gRPC calls of conn pass through the HTTP server; see Port.Relay.
+func Relayed(conn net.Conn) bool {
+	_, ok := Find[relayed](conn)
+	return ok
+}
+
 // AcceptWrapped lets an HTTP server serve HTTP/2 on a TLS connection that is wrapped in another layer. net/http takes
 // such a connection for an unencrypted one, so AcceptWrapped restores the TLS state of each request. The server's
 // ConnContext must call WithClientAddress.

@@ -38,13 +38,14 @@ func Register(r grpc.ServiceRegistrar, d Deps) {
 	v3electionpb.RegisterElectionServer(r, &election{d: d})
 }
 
-// client returns a client that acts for the caller of ctx, until closed.
-func (d *Deps) client(ctx context.Context) (*clientv3.Client, error) {
+// client returns a client that acts for the caller of ctx until it is closed. Its streams receive nothing while sending,
+// which has room for one token, is full.
+func (d *Deps) client(ctx context.Context, sending chan struct{}) (*clientv3.Client, error) {
 	md, err := d.Identity(ctx)
 	if err != nil {
 		return nil, err
 	}
-	conn := caller{d.Conn, metadata.Join(md, metadata.Pairs(request.CertificateKey, request.Certificate(ctx)))}
+	conn := caller{d.Conn, metadata.Join(md, metadata.Pairs(request.CertificateKey, request.Certificate(ctx))), sending}
 	// The client's context outlives the call, because it removes a canceled waiter from the queue.
 	c := clientv3.NewCtxClient(context.WithoutCancel(ctx))
 	c.KV = clientv3.NewKVFromKVClient(etcdserverpb.NewKVClient(conn), c)
@@ -56,7 +57,8 @@ func (d *Deps) client(ctx context.Context) (*clientv3.Client, error) {
 // caller adds who calls to each call.
 type caller struct {
 	grpc.ClientConnInterface
-	md metadata.MD
+	md      metadata.MD
+	sending chan struct{}
 }
 
 func (c caller) as(ctx context.Context) context.Context {
@@ -71,12 +73,28 @@ func (c caller) Invoke(ctx context.Context, method string, args, reply any, opts
 
 // NewStream implements grpc.ClientConnInterface.
 func (c caller) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	return c.ClientConnInterface.NewStream(c.as(ctx), desc, method, opts...)
+	stream, err := c.ClientConnInterface.NewStream(c.as(ctx), desc, method, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return pacedStream{stream, c.sending}, nil
+}
+
+// pacedStream receives only while sending is empty.
+type pacedStream struct {
+	grpc.ClientStream
+	sending chan struct{}
+}
+
+func (s pacedStream) RecvMsg(m any) error {
+	s.sending <- struct{}{}
+	<-s.sending
+	return s.ClientStream.RecvMsg(m)
 }
 
 // answer calls one of etcd's handlers with the caller's client.
 func answer[Server, Request, Response any](ctx context.Context, d *Deps, r Request, serve func(*clientv3.Client) Server, method func(Server, context.Context, Request) (Response, error)) (resp Response, err error) {
-	c, err := d.client(ctx)
+	c, err := d.client(ctx, make(chan struct{}, 1))
 	if err != nil {
 		return resp, err
 	}
@@ -126,11 +144,26 @@ func (e *election) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*
 	return answer(ctx, &e.d, r, v3election.NewElectionServer, v3electionpb.ElectionServer.Resign)
 }
 
+// Observe sends each new leader of an election. etcd's client buffers the events of its watch without a limit, so it gets
+// none while the caller does not read.
 func (e *election) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
-	c, err := e.d.client(stream.Context())
+	paced := observer{stream, make(chan struct{}, 1)}
+	c, err := e.d.client(stream.Context(), paced.sending)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return v3election.NewElectionServer(c).Observe(r, stream)
+	return v3election.NewElectionServer(c).Observe(r, paced)
+}
+
+// observer keeps a token in sending while it sends.
+type observer struct {
+	v3electionpb.Election_ObserveServer
+	sending chan struct{}
+}
+
+func (o observer) Send(r *v3electionpb.LeaderResponse) error {
+	o.sending <- struct{}{}
+	defer func() { <-o.sending }()
+	return o.Election_ObserveServer.Send(r)
 }

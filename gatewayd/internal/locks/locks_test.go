@@ -5,12 +5,15 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 )
 
@@ -35,7 +38,7 @@ func TestEachServiceOfAClientActsForItsCaller(t *testing.T) {
 	}}
 	for _, user := range []string{"root", "alice"} {
 		conn.tokens = nil
-		c, err := d.client(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", user)))
+		c, err := d.client(metadata.NewIncomingContext(t.Context(), metadata.Pairs("token", user)), make(chan struct{}, 1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -57,4 +60,43 @@ func TestRefusedCallerReachesNoKey(t *testing.T) {
 	if !errors.Is(err, refusal) || len(conn.tokens) > 0 {
 		t.Errorf("got %v after %d calls", err, len(conn.tokens))
 	}
+}
+
+// countingStream counts the messages that are received from it.
+type countingStream struct {
+	grpc.ClientStream
+	received atomic.Int64
+}
+
+func (s *countingStream) RecvMsg(any) error {
+	s.received.Add(1)
+	return nil
+}
+
+// stoppedClient reads a response when read is closed.
+type stoppedClient struct {
+	v3electionpb.Election_ObserveServer
+	read chan struct{}
+}
+
+func (c stoppedClient) Send(*v3electionpb.LeaderResponse) error {
+	<-c.read
+	return nil
+}
+
+func TestStoppedObserverReceivesNoEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, events := stoppedClient{read: make(chan struct{})}, &countingStream{}
+		o := observer{client, make(chan struct{}, 1)}
+		go o.Send(nil)
+		synctest.Wait()
+		go pacedStream{events, o.sending}.RecvMsg(nil)
+		synctest.Wait()
+		stopped := events.received.Load()
+		close(client.read)
+		synctest.Wait()
+		if stopped != 0 || events.received.Load() != 1 {
+			t.Errorf("%d events were received before the client read, and %d in all", stopped, events.received.Load())
+		}
+	})
 }

@@ -21,7 +21,7 @@ const (
 	streamWorkers = 512
 	bufferBytes   = 32 << 10
 	// The flow-control windows are fixed, because gRPC would otherwise measure them with a ping after every request.
-	streamWindowBytes     = 1 << 20
+	// The budget determines the window of a stream.
 	connectionWindowBytes = 2 << 20
 	// handshakeMax limits the HTTP/2 handshake.
 	handshakeMax = 2 * time.Minute
@@ -42,9 +42,8 @@ func newGRPCServer(c Config, options ...grpc.ServerOption) *grpc.Server {
 		grpc.MaxConcurrentStreams(c.ConcurrentStreamsMax),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: c.PingIntervalMin, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: c.KeepaliveInterval, Timeout: c.KeepaliveTimeout}),
-		grpc.ReadBufferSize(bufferBytes),
 		grpc.WriteBufferSize(bufferBytes),
-		grpc.StaticStreamWindowSize(streamWindowBytes),
+		grpc.StaticStreamWindowSize(int32(c.budget.WindowBytes())),
 		grpc.StaticConnWindowSize(connectionWindowBytes),
 	)...)
 }
@@ -58,11 +57,16 @@ func (c *Config) beginCall(ctx context.Context, info *tap.Info) (context.Context
 	return flow.BeginCall(ctx, info)
 }
 
+// interceptUnary counts the memory of a request, and passes it to the Edge.
 func (c *Config) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	flow.Received(ctx, req)
+	err := c.budget.Received(ctx, req)
+	if err != nil {
+		return nil, err
+	}
 	return c.Edge.Unary(ctx, req, info, handler)
 }
 
+// interceptStream counts the memory of a stream, and passes it to the Edge.
 func (c *Config) interceptStream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	return c.Edge.Stream(srv, flow.CountStream(stream, info), info, handler)
+	return c.budget.ServeStream(stream, func(counted grpc.ServerStream) error { return c.Edge.Stream(srv, counted, info, handler) })
 }

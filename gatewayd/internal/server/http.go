@@ -42,13 +42,20 @@ func (s *Server) Route(api, metrics, console http.Handler) {
 }
 
 // newAPIServer returns the HTTP server of a client listener. It has etcd's timeouts.
+//
+// With a budget, an HTTP/2 connection has no window of its own. net/http reopens that window only when a handler reads, so
+// the requests that wait for a turn would stop those that have one. The budget counts the window of each request.
 func newAPIServer(h http.Handler, c Config) *http.Server {
+	window := connectionWindowBytes
+	if c.budget != nil {
+		window = math.MaxInt32
+	}
 	return &http.Server{
 		Handler: h, ReadHeaderTimeout: apiHeaderMax, ConnContext: listener.WithClientAddress, ErrorLog: log.New(io.Discard, "", 0),
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams:          int(min(c.ConcurrentStreamsMax, math.MaxInt32)),
-			MaxReceiveBufferPerStream:     streamWindowBytes,
-			MaxReceiveBufferPerConnection: connectionWindowBytes,
+			MaxReceiveBufferPerStream:     int(c.budget.WindowBytes()),
+			MaxReceiveBufferPerConnection: window,
 		},
 	}
 }

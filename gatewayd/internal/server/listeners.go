@@ -32,9 +32,9 @@ type ListenConfig struct {
 	// MakeCertificate may put a certificate for the given hosts into TLS. Closing the listeners calls remove.
 	MakeCertificate func(hosts []string) (remove func() error, err error)
 
-	// UnfinishedBytesMax is the limit of flow.Unfinished for all addresses together.
-	UnfinishedBytesMax int64
-	Log                *slog.Logger
+	// Unfinished limits the memory of the clients of all addresses together.
+	Unfinished *flow.Unfinished
+	Log        *slog.Logger
 }
 
 // Listeners are the open addresses of a gateway. They accept no connection before a Server or a standby runs on them.
@@ -71,13 +71,16 @@ type endpoint struct {
 
 // Listen opens every address of c.
 func Listen(c ListenConfig) (*Listeners, error) {
-	l := &Listeners{unfinished: &flow.Unfinished{BytesMax: max(c.UnfinishedBytesMax, unfinishedBytesMin), Log: c.Log}}
+	l := &Listeners{unfinished: c.Unfinished}
 	err := l.open(c)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
 }
+
+// Budget returns the account of the clients' memory, or nil if it has no limit.
+func (l *Listeners) Budget() *flow.Budget { return l.unfinished.Budget }
 
 func (l *Listeners) open(c ListenConfig) (err error) {
 	clients := endpoint{grpc: true}

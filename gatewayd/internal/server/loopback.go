@@ -9,11 +9,16 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 )
 
-// loopbackBytes is the buffer size of the loopback connection.
-const loopbackBytes = 256 << 10
+const (
+	// loopbackBytes is the buffer size of the loopback connection.
+	loopbackBytes = 256 << 10
+	// loopbackWindowBytes limits the responses that wait in the loopback connection for the reader of one stream.
+	loopbackWindowBytes = 64 << 10
+)
 
 // loopback is a second gRPC server with an in-memory connection to it. JSON requests, locks, elections and the
 // console use the connection, so they pass the same interceptors as every client.
@@ -28,20 +33,22 @@ func newLoopback(c Config) (*loopback, error) {
 	conn, err := grpc.NewClient("passthrough:///self",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		// A call that may be retried keeps a copy of its request.
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxRetryRPCBufferSize(0), grpc.ForceCodecV2(codec.NewCodec())),
+		grpc.WithStaticStreamWindowSize(loopbackWindowBytes), grpc.WithStaticConnWindowSize(connectionWindowBytes),
 		grpc.WithUnaryInterceptor(forwardUnary), grpc.WithStreamInterceptor(forwardStream),
 		grpc.WithNoProxy(), grpc.WithDisableServiceConfig(),
 	)
 	// All callers share the connection. With the limit for clients, waiting Lock calls could block the Unlock.
 	c.ConcurrentStreamsMax = math.MaxUint32
 	c.ConnectionAgeMax = 0 // these streams cannot move
-	return &loopback{newGRPCServer(c), l, conn}, err
+	return &loopback{newGRPCServer(c, grpc.ReadBufferSize(bufferBytes)), l, conn}, err
 }
 
 func forwardUnary(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	return invoke(listener.Forward(ctx), method, req, reply, conn, opts...)
+	return invoke(flow.Forward(ctx), method, req, reply, conn, opts...)
 }
 
 func forwardStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	return open(listener.Forward(ctx), desc, conn, method, opts...)
+	return open(flow.Forward(ctx), desc, conn, method, opts...)
 }

@@ -19,12 +19,8 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
-const (
-	// stopGrace is how long calls in flight may take to finish when the gateway stops.
-	stopGrace = time.Second
-	// unfinishedBytesMin leaves room for a bulk load with the smallest memory budget.
-	unfinishedBytesMin = 80 << 20
-)
+// stopGrace is how long calls in flight may take to finish when the gateway stops.
+const stopGrace = time.Second
 
 // Config holds the limits and the shared parts of the servers.
 type Config struct {
@@ -37,6 +33,8 @@ type Config struct {
 
 	Edge  *rpc.Edge
 	Codec codec.Codec
+
+	budget *flow.Budget // of the listeners
 }
 
 // Server runs the gRPC and HTTP servers of a gateway. The caller registers the services and routes before Run.
@@ -58,11 +56,11 @@ type Server struct {
 // etcd serves a TLS port that gRPC shares with HTTP through net/http, where its --grpc-keepalive flags have no effect.
 // Such endpoints therefore get a gRPC server that accepts pings at any rate and sends none.
 func New(c Config, l *Listeners) (*Server, error) {
+	c.budget = l.Budget()
 	self, err := newLoopback(c)
 	if err != nil {
 		return nil, err
 	}
-	l.unfinished.Accommodate(int64(c.MessageBytesMax))
 	s := &Server{config: c, endpoints: l.all, grpc: map[bool]*grpc.Server{}, http: map[*endpoint]*http.Server{}, loopback: self}
 	for _, e := range l.all {
 		shared, config := e.sharesTLS(), c
@@ -70,7 +68,8 @@ func New(c Config, l *Listeners) (*Server, error) {
 			config.PingIntervalMin, config.KeepaliveInterval = -1, math.MaxInt64 // 0 would select gRPC's defaults
 		}
 		if e.grpc && s.grpc[shared] == nil {
-			s.grpc[shared] = newGRPCServer(config, grpc.NumStreamWorkers(streamWorkers), grpc.MaxHeaderListSize(flow.HeaderBytesMax))
+			s.grpc[shared] = newGRPCServer(config, grpc.NumStreamWorkers(streamWorkers), grpc.MaxHeaderListSize(flow.HeaderBytesMax),
+				grpc.ReadBufferSize(0)) // flow.GRPC has the buffer
 		}
 	}
 	return s, nil
@@ -80,7 +79,7 @@ func New(c Config, l *Listeners) (*Server, error) {
 func (s *Server) RegisterService(desc *grpc.ServiceDesc, service any) {
 	s.loopback.server.RegisterService(desc, service)
 	for _, g := range s.grpc {
-		g.RegisterService(desc, service)
+		g.RegisterService(flow.Counted(desc), service)
 	}
 }
 
@@ -103,14 +102,12 @@ func (s *Server) Run(ctx context.Context) error {
 	var accepting sync.WaitGroup
 	defer accepting.Wait()
 	defer closePorts()
-	// A unary call reads a second message before it fails, and flow control lets a window follow.
-	callBytesMax := 2*int64(s.config.MessageBytesMax) + streamWindowBytes
 	for _, e := range s.endpoints {
 		e.accept()
 		context.AfterFunc(portsCtx, func() { _ = e.Close() })
 		accepting.Go(func() { failed <- fmt.Errorf("accept clients on %s: %w", e.Addr(), e.accepted()) })
 		if e.grpc {
-			accepting.Go(func() { s.grpc[e.sharesTLS()].Serve(flow.GRPC(e.port.GRPC, callBytesMax)) }) // ends when the server stops
+			accepting.Go(func() { s.grpc[e.sharesTLS()].Serve(flow.GRPC(e.port.GRPC)) }) // ends when the server stops
 		}
 		if s.http[e] != nil {
 			accepting.Go(func() { flow.ServeHTTP(s.http[e], e.port.HTTP) })

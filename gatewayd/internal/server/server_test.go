@@ -123,7 +123,7 @@ func serveWith(t *testing.T, e *endpoint, unfinishedBytesMax int64, api http.Han
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{Log: slog.New(slog.DiscardHandler)}}
+	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{BytesMax: unfinishedBytesMax, Log: slog.New(slog.DiscardHandler)}}
 	err = e.createPort(&certificate, l.unfinished, l.unfinished.Log)
 	if err != nil {
 		t.Fatal(err)
@@ -132,11 +132,15 @@ func serveWith(t *testing.T, e *endpoint, unfinishedBytesMax int64, api http.Han
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.unfinished.BytesMax = unfinishedBytesMax
-	s.Prepare = func(context.Context) error { return nil }
-	s.OnStop = func() {}
 	etcdserverpb.RegisterKVServer(s, etcdserverpb.UnimplementedKVServer{})
 	s.Route(api, nil, nil)
+	return run(t, s)
+}
+
+// run runs s until the test ends or calls stop.
+func run(t *testing.T, s *Server) (stop func()) {
+	s.Prepare = func(context.Context) error { return nil }
+	s.OnStop = func() {}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { s.Run(ctx) })
@@ -146,19 +150,6 @@ func serveWith(t *testing.T, e *endpoint, unfinishedBytesMax int64, api http.Han
 	}
 	t.Cleanup(stop)
 	return stop
-}
-
-func TestLargestMessageFitsInUnfinishedRequests(t *testing.T) {
-	c, l := testConfig(), &Listeners{unfinished: &flow.Unfinished{BytesMax: unfinishedBytesMin}}
-	c.MessageBytesMax = 32 << 20
-	s, err := New(c, l)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.abort()
-	if l.unfinished.BytesMax < 4*int64(c.MessageBytesMax) {
-		t.Errorf("the limit is %d bytes, less than the message takes in JSON", l.unfinished.BytesMax)
-	}
 }
 
 // keepsConnection reports whether a connection without streams survives a number of pings. It ignores the server's pings.

@@ -65,8 +65,12 @@ func TestEachServerLimitsUnfinishedRequests(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				t.Cleanup(func() { time.Sleep(time.Second) }) // net/http lingers on a connection with an unread body
 				l := bufconn.Listen(bufferBytes)
-				serveWith(t, &endpoint{Listener: socketLike{l}, secure: c.protocols != nil, plain: true, grpc: true, routes: apiRoutes},
-					1<<20, newAPIWithoutBackend(t))
+				limit := int64(mib)
+				if name == "HTTP/2 scrape" {
+					limit = 2 * mib // one scrape must fit
+				}
+				e := &endpoint{Listener: numbered{socketLike{l}, new(atomic.Int64)}, secure: c.protocols != nil, plain: true, grpc: true, routes: apiRoutes}
+				serveWith(t, e, limit, newAPIWithoutBackend(t))
 				var closed atomic.Int32
 				connect := func() net.Conn {
 					conn, err := l.Dial()

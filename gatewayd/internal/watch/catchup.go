@@ -23,6 +23,8 @@ type cohort struct {
 	retained bool           // some member is retained
 	from, to int64
 	entries  []*entry // what to read, if the ring has it; nil reads history
+	// responseBytes ends a response early, at the end of a revision.
+	responseBytes int
 
 	members int
 	stop    context.CancelFunc // of the reader
@@ -137,7 +139,7 @@ func (h *Hub) newCohort(members []*watcher, from, to int64) *cohort {
 		want want
 		next int64
 	}
-	c := &cohort{from: from, to: to, span: members[0].want.span, members: len(members)}
+	c := &cohort{from: from, to: to, span: members[0].want.span, members: len(members), responseBytes: h.responseBytes()}
 	groups := make(map[key]*group)
 	for _, w := range members {
 		h.enter(w, reading)
@@ -273,7 +275,7 @@ func (h *Hub) giveMatched(c *cohort, matched []match) {
 		for _, found := range m.found {
 			h.giveGroup(c, g, found)
 		}
-		stride := h.strideOf(m.found, m.through)
+		stride := h.strideOf(m.found, m.through, c.responseBytes)
 		for _, w := range g.watchers {
 			if len(m.found) > 0 || !m.unfinished {
 				w.stride = stride
@@ -286,8 +288,8 @@ func (h *Hub) giveMatched(c *cohort, matched []match) {
 }
 
 // strideOf estimates how many revisions fill half an outbox, from the events that were found up to a revision.
-// It returns 0 if there are no events.
-func (h *Hub) strideOf(found []catchUp, through int64) int64 {
+// It returns 0 if there are no events. An outbox takes less while the budget keeps the responses short.
+func (h *Hub) strideOf(found []catchUp, through int64, responseBytes int) int64 {
 	var bytes int64
 	for _, f := range found {
 		bytes += int64(size(f.events))
@@ -295,7 +297,7 @@ func (h *Hub) strideOf(found []catchUp, through int64) int64 {
 	if bytes == 0 {
 		return 0
 	}
-	room := int64(h.cfg.OutboxBytesMax) * 7 / 16 // leaves a margin for headers and for larger events
+	room := int64(min(h.cfg.OutboxBytesMax, 4*responseBytes)) * 7 / 16 // leaves a margin for headers and for larger events
 	return min(max((through-found[0].first+1)*room/bytes, 1), readRevisionsMax)
 }
 

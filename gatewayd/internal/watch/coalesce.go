@@ -35,5 +35,6 @@ func (r *response) absorb(next response) bool {
 	r.message.buffers[0] = buffers[0]
 	r.message.buffers = append(r.message.buffers, buffers[len(buffers)-1])
 	r.bytes, r.events = r.bytes+next.bytes, r.events+1
+	r.absorbed++
 	return true
 }

@@ -21,7 +21,7 @@
 //  2. Dispatch (dispatch.go): the hub looks up the watchers of each event by key (index.go). The events of a
 //     revision are encoded once and shared by all watchers (encode.go).
 //  3. Offer (outbox.go): the hub adds the response to the bounded outbox of the client's stream. If the response
-//     does not fit, the watcher becomes a victim.
+//     does not fit there or in the memory budget of all streams (budget.go), the watcher becomes a victim.
 //  4. Wake (wake.go): after several revisions the hub wakes the senders. It wakes the senders of one connection
 //     together, so that their responses need few writes.
 //  5. Send (stream.go): the stream's goroutine writes the responses to the client. If more are waiting than

@@ -155,6 +155,7 @@ type response struct {
 	streamed *streamed
 	bytes    int
 	events   int
+	absorbed int // responses that were merged into this one
 	// watcher is set if the response has one event and may be merged with the watcher's next ones (coalesce.go).
 	watcher *watcher
 }

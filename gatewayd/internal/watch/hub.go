@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -35,6 +36,8 @@ type Deps struct {
 	Clock clock.Clock
 	// Load counts the requests and the events of each client; nil counts nothing.
 	Load *load.Meter
+	// Budget limits the backlogs of all streams together; nil has no limit.
+	Budget *flow.Budget
 
 	// Header fills a response's header: cluster, member, raft term, and exactly
 	// the revision given, 0 included. The client is about to be told this
@@ -107,6 +110,7 @@ type Hub struct {
 	cohorts     map[*cohort]struct{}   // those that have a reader
 	waiting     map[*stream]struct{}   // manual progress to be answered later
 	notified    map[*stream]struct{}   // streams with periodic progress
+	starved     map[*stream]int64      // streams that wait for room in the budget, with the cost of their next response
 	retryAt     dueTime                // no reader starts before
 	failing     bool                   // the last read of history failed
 	burst       burst                  // of new watchers at old revisions
@@ -161,7 +165,7 @@ func New(cfg Config, deps Deps) *Hub {
 		origins: origins{pending: make(map[int64]map[*watcher]struct{})},
 		streams: make(map[*stream]struct{}), index: newIndex[*watcher](), unsynced: make(map[*watcher]struct{}),
 		cohorts: make(map[*cohort]struct{}), waiting: make(map[*stream]struct{}), notified: make(map[*stream]struct{}),
-		early:       make(map[*watcher]struct{}),
+		early: make(map[*watcher]struct{}), starved: make(map[*stream]int64),
 		connections: make(map[string]*connection),
 		rand:        rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 	}
@@ -218,10 +222,10 @@ func (h *Hub) settle() {
 	}
 }
 
-// adjustTicker runs the ticker only while a stream has periodic progress, a watcher waits for a reader, or a burst
-// may be in progress.
+// adjustTicker runs the ticker only while a stream has periodic progress, a watcher waits for a reader or for the
+// budget, or a burst may be in progress.
 func (h *Hub) adjustTicker() {
-	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0 || h.burst.needsTicks(); {
+	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0 || len(h.starved) > 0 || h.burst.needsTicks(); {
 	case needed && h.ticker == nil:
 		h.ticker = h.deps.Clock.Ticker(min(tickMax, h.cfg.ProgressInterval/10))
 		clock.Wake(h.tickerStarted)
@@ -319,4 +323,5 @@ func (h *Hub) onClosed(s *stream) {
 	delete(h.streams, s)
 	delete(h.waiting, s)
 	delete(h.notified, s)
+	delete(h.starved, s)
 }

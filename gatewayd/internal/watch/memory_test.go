@@ -69,7 +69,7 @@ func responseOf(bytes int) response {
 }
 
 func TestOutboxRefusesAndSaysOnceWhenThereIsRoom(t *testing.T) {
-	o := newOutbox(100)
+	o := newOutbox(100, nil)
 	if fits, wake := o.offer(responseOf(500)); !fits || !wake {
 		t.Fatal("refused although nothing waits")
 	}
@@ -102,7 +102,7 @@ func TestOutboxRefusesAndSaysOnceWhenThereIsRoom(t *testing.T) {
 }
 
 func TestOutboxEndWakesBothSides(t *testing.T) {
-	o := newOutbox(1)
+	o := newOutbox(1, nil)
 	o.put(responseOf(5))
 	room := make(chan bool)
 	go func() { room <- o.waitRoom() }()
@@ -137,7 +137,7 @@ func TestSmallEventDoesNotHoldItsTransaction(t *testing.T) {
 
 func TestWatchersThatResumeApartShareEvents(t *testing.T) {
 	var entries []*entry
-	var c cohort
+	c := cohort{responseBytes: catchUpBytesMax}
 	for revision := range int64(500) {
 		entries = append(entries, entryOf(revision+1, 900))
 		c.groups = append(c.groups, &group{want: want{span: kv.SpanOf([]byte("a"), nil)}, next: revision + 1})

@@ -1,11 +1,16 @@
 package watch
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+)
 
 // outbox is what waits for one client's stream: responses in order, bounded in
 // bytes. The hub puts in and never waits; the stream's goroutine takes out.
 type outbox struct {
 	bytesMax int
+	call     *flow.Call // counts the responses against the budget
 
 	mu struct {
 		sync.Mutex
@@ -24,8 +29,8 @@ type outbox struct {
 	}
 }
 
-func newOutbox(bytesMax int) *outbox {
-	o := &outbox{bytesMax: bytesMax}
+func newOutbox(bytesMax int, call *flow.Call) *outbox {
+	o := &outbox{bytesMax: bytesMax, call: call}
 	o.mu.filled.L = &o.mu
 	o.mu.room.L = &o.mu
 	return o
@@ -55,6 +60,15 @@ func (o *outbox) refuseIfHalfFull() bool {
 	return true
 }
 
+// awaitDrain makes sent report when the outbox has become empty.
+func (o *outbox) awaitDrain() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.mu.bytes > 0 {
+		o.mu.refused = o.bytesMax
+	}
+}
+
 // hasRoom reports whether the outbox is not full.
 func (o *outbox) hasRoom() bool {
 	o.mu.Lock()
@@ -77,6 +91,7 @@ func (o *outbox) putLocked(r response) (wake bool) {
 	}
 	o.mu.waiting = append(o.mu.waiting, r)
 	o.mu.bytes += r.bytes
+	o.call.Queue(o.call.Cost(r.bytes, 1))
 	if o.mu.woken {
 		return false
 	}
@@ -111,6 +126,7 @@ func (o *outbox) sent(r response) (drained, ended bool) {
 	defer o.mu.Unlock()
 	full := o.mu.bytes >= o.bytesMax
 	o.mu.bytes -= r.bytes
+	o.call.Queue(-o.call.Cost(r.bytes, 1+r.absorbed))
 	o.mu.events -= r.events
 	if full && o.mu.bytes < o.bytesMax {
 		o.mu.room.Broadcast()

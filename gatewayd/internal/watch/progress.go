@@ -72,6 +72,7 @@ func (h *Hub) progressPause() time.Duration {
 // onTick advances the burst, and sends the periodic progress that is due.
 func (h *Hub) onTick(now dueTime) {
 	h.burst.tick()
+	h.feedStarved()
 	for s := range h.notified {
 		if now < s.progressAt {
 			continue

@@ -184,7 +184,7 @@ func (c *cohort) gather(entries []*entry) {
 		for i, ev := range e.events {
 			c.visit(ev.Key, func(g *group) {
 				if g.next <= e.revision && g.want.takes(ev) {
-					g.gather.add(e.revision, e.buffers(g.want.prevAt(e.revision))[i], c.joins(g))
+					g.gather.add(e.revision, e.buffers(g.want.prevAt(e.revision))[i], c.joins(g), c.responseBytes)
 				}
 			})
 		}
@@ -244,11 +244,11 @@ func (c *cohort) visit(key []byte, f func(*group)) {
 	}
 }
 
-// add takes the group's next event. A new revision may begin a new response. The events of a streamed revision
-// are only counted.
-func (g *gather) add(revision int64, ev mem.Buffer, joins bool) {
+// add takes the group's next event. A new revision may begin a new response, and does so beyond bytesMax. The events of a
+// streamed revision are only counted.
+func (g *gather) add(revision int64, ev mem.Buffer, joins bool, bytesMax int) {
 	if revision != g.last {
-		if g.streamed || g.revisions == catchUpRevisionsMax || g.bytes >= catchUpBytesMax {
+		if g.streamed || g.revisions == catchUpRevisionsMax || g.bytes >= bytesMax {
 			g.cut(revision-1, joins)
 		}
 		if g.count == 0 {

@@ -14,6 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
@@ -23,6 +24,7 @@ import (
 type stream struct {
 	rpc    pb.Watch_WatchServer
 	out    *outbox
+	call   *flow.Call
 	caller load.Caller
 	// resumes is true if the client opens another stream when this one ends.
 	resumes bool
@@ -58,7 +60,8 @@ func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 	if err != nil {
 		return err
 	}
-	s := &stream{rpc: call, out: newOutbox(h.cfg.OutboxBytesMax), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
+	s := &stream{rpc: call, call: flow.CallOf(ctx), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
+	s.out = newOutbox(h.cfg.OutboxBytesMax, s.call)
 	s.resumes, s.resumesAtProgress = rpc.Resumes(ctx), rpc.ResumesAtProgress(ctx)
 	s.logsIn, s.openedAt = rpc.HasToken(ctx) && rpc.LogsInForStreams(ctx), h.deps.Clock.Now()
 	if !h.post(request{stream: s, kind: opened}) {

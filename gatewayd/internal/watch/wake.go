@@ -68,8 +68,14 @@ func (h *Hub) wake() {
 	h.toWake = h.toWake[:0]
 }
 
-// offer gives a response to a stream if its outbox has room.
+// offer gives a response to a stream if its outbox and the budget have room.
 func (h *Hub) offer(s *stream, r response) bool {
+	cost := s.call.Cost(r.bytes, 1)
+	if !s.call.MayQueue(cost) {
+		h.starved[s] = cost
+		s.out.awaitDrain()
+		return false
+	}
 	fits, wake := s.out.offer(r)
 	if wake {
 		h.wakeLater(s)

@@ -196,6 +196,9 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	if s.connection.bytes+w.bytes() > h.cfg.WatcherBytesMax {
 		return nil, reasonTooMany
 	}
+	if !s.call.Keep(w.bytes()) {
+		return nil, rpctypes.ErrTooManyRequests.Error()
+	}
 	w.id = s.chooseID(r.WatchId)
 	w.idField = idField(w.id)
 	if w.next == 0 {
@@ -301,17 +304,19 @@ func (h *Hub) unindex(w *watcher) {
 }
 
 // becomeVictim suspends a watcher until its outbox has room for the events of revision next, and halves its reads. The
-// watcher of a paused stream is retained.
+// watcher is retained if its client is not at fault: the stream is paused, or other streams have filled the budget.
 func (h *Hub) becomeVictim(w *watcher, next int64) {
 	h.enter(w, victim)
 	w.next, w.streak = next, max(0, w.streak-readsPerDoubling)
-	w.retained = w.retained || w.stream.paused
+	_, starved := h.starved[w.stream]
+	w.retained = w.retained || w.stream.paused || (starved && w.stream.call.KeepsUp())
 	w.stream.full = true
 }
 
 // onDrained lets the stream's victims catch up.
 func (h *Hub) onDrained(s *stream) {
 	s.full = false
+	delete(h.starved, s)
 	for _, w := range s.watchers {
 		if w.state == victim {
 			h.enter(w, unsynced)
@@ -324,4 +329,5 @@ func (h *Hub) forget(w *watcher) {
 	h.dropOrigin(w)
 	delete(w.stream.watchers, w.id)
 	w.stream.connection.bytes -= w.bytes()
+	w.stream.call.Drop(w.bytes())
 }

@@ -1,0 +1,263 @@
+package flow
+
+import (
+	"bufio"
+	"context"
+	"encoding/binary"
+	"net"
+	"sync"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/tap"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+)
+
+const (
+	// readBufferBytes is the size of the read buffer of a gRPC connection.
+	readBufferBytes = 32 << 10
+	// openingBytes is what Unfinished counts for a request that waits for its first message, without its headers.
+	openingBytes = 8 << 10
+	// prefixBytes is the size of the flag and the length before each gRPC message.
+	prefixBytes = 5
+	// gzipFactorMax is how much larger than its compressed form a message can be.
+	gzipFactorMax = 1032
+)
+
+// GRPC returns the listener for a gRPC server whose calls are counted. The connections of l must come from
+// Unfinished.Listener. The server must use BeginCall, Counted, Received and ServeStream, and have no read buffer.
+func GRPC(l net.Listener) net.Listener {
+	return wrapping{l, func(conn net.Conn) net.Conn {
+		c := &grpcConn{Conn: conn, intake: intakeOf(conn), reader: bufio.NewReaderSize(conn, readBufferBytes), in: listener.ClientFrames()}
+		if listener.Relayed(conn) {
+			c.extraBytes = relayBytes
+		}
+		return c
+	}}
+}
+
+// grpcConn follows the frames of a gRPC connection. gRPC reveals neither the size of a request before it has buffered all
+// of it, nor the moment at which a response has left. The frames show both.
+//
+// The read buffer is here and not in gRPC. gRPC therefore reads one frame at a time, and the frame that it has read last
+// is that of the call for which it runs BeginCall.
+type grpcConn struct {
+	net.Conn
+	intake     *intake
+	extraBytes int64 // of each call
+
+	// These fields belong to the goroutine that reads.
+	reader       *bufio.Reader
+	in           listener.Frames
+	endedHeaders bool      // the last HEADERS frame has ended its stream
+	refused      *grpcCall // by the last frame
+
+	mu     sync.Mutex
+	out    listener.Frames
+	calls  map[uint32]*grpcCall // by the ID of their open stream
+	closed bool
+}
+
+// grpcCall is a Call on a grpcConn. It ends when its stream is closed and its handler does not run.
+type grpcCall struct {
+	Call
+	wire *grpcConn
+	done <-chan struct{} // of the call's context
+
+	// The mutex of wire guards the remaining fields.
+	in, out       messages
+	buffered      int64 // bytes that the handler has not received
+	complete      int64 // messages among them
+	header        int64 // memory of the headers
+	opened        bool  // the handler has received a message
+	running       bool
+	closed        bool
+	announced     bool          // expected and err are known
+	announcedWake chan struct{} // nil unless the handler waits for that
+	expected      int64         // size of the decompressed request
+	err           error
+}
+
+// messages follows the gRPC messages in one direction of a stream.
+type messages struct {
+	prefix [prefixBytes]byte
+	filled int   // bytes of prefix
+	left   int64 // bytes of the message
+}
+
+// follow continues the bytes of the previous call with b, and returns the number of messages that they complete.
+func (m *messages) follow(b []byte) (completed int64) {
+	for len(b) > 0 {
+		if m.filled < prefixBytes {
+			n := copy(m.prefix[m.filled:], b)
+			m.filled += n
+			b = b[n:]
+			if m.filled < prefixBytes {
+				break
+			}
+			m.left = m.size()
+		}
+		n := min(m.left, int64(len(b)))
+		m.left -= n
+		b = b[n:]
+		if m.left == 0 {
+			m.filled = 0
+			completed++
+		}
+	}
+	return completed
+}
+
+// size returns the length in the last complete prefix.
+func (m *messages) size() int64 { return int64(binary.BigEndian.Uint32(m.prefix[1:])) }
+
+// partial returns the bytes that have arrived of an incomplete message.
+func (m *messages) partial() int64 {
+	if m.filled < prefixBytes {
+		return int64(m.filled)
+	}
+	return prefixBytes + m.size() - m.left
+}
+
+// BeginCall is a tap.ServerInHandle that counts or refuses a call. gRPC starts no goroutine for a refused call, and drops
+// its data.
+func BeginCall(ctx context.Context, info *tap.Info) (context.Context, error) {
+	control := listener.ConnOf(ctx)
+	wire, ok := listener.Find[*grpcConn](control.NetConn())
+	if !ok {
+		return ctx, nil
+	}
+	c := &grpcCall{wire: wire, done: ctx.Done(), header: headerBytes(info.Header)}
+	c.budget = wire.intake.limit.Budget
+	c.conn = wire.intake
+	c.method = methodOf(info.FullMethodName)
+	c.announced = wire.endedHeaders || c.method.manyRequests
+	wire.mu.Lock()
+	defer wire.mu.Unlock()
+	if wire.closed {
+		return ctx, nil
+	}
+	err := c.begin(control, wire.extraBytes+c.header)
+	if err != nil {
+		return ctx, err
+	}
+	if wire.calls == nil {
+		wire.calls = map[uint32]*grpcCall{}
+	}
+	wire.calls[wire.in.Header.StreamID] = c
+	c.countLocked()
+	return context.WithValue(ctx, callKey{}, c), nil
+}
+
+// NetConn implements the contract of listener.Find.
+func (w *grpcConn) NetConn() net.Conn { return w.Conn }
+
+// Read implements net.Conn. After a frame for which a call was refused, it waits until the handler has ended that call.
+// gRPC would otherwise buffer the data of refused calls as quickly as the client sends it.
+func (w *grpcConn) Read(b []byte) (int, error) {
+	if w.refused != nil && w.in.Between() {
+		<-w.refused.done
+		w.refused = nil
+	}
+	n, err := w.reader.Read(b)
+	w.in.Follow(b[:n], w.onRead)
+	return n, err
+}
+
+func (w *grpcConn) onRead(piece []byte, last bool) {
+	h := &w.in.Header
+	if h.Type == http2.FrameHeaders {
+		w.endedHeaders = h.Flags.Has(http2.FlagHeadersEndStream)
+	}
+	if h.Type != http2.FrameData && h.Type != http2.FrameRSTStream {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	c := w.calls[h.StreamID]
+	switch {
+	case c == nil:
+	case h.Type == http2.FrameRSTStream:
+		w.closeLocked(h.StreamID, c)
+	default:
+		c.buffered += int64(len(piece))
+		c.complete += c.in.follow(piece)
+		c.countLocked()
+		if !c.announced && (c.buffered >= prefixBytes || (last && h.Flags.Has(http2.FlagDataEndStream))) {
+			c.announceLocked()
+		}
+	}
+}
+
+// announceLocked counts the part of a request that arrives without a turn, and wakes the handler.
+func (c *grpcCall) announceLocked() {
+	c.announced = true
+	if c.limited() && c.in.size() <= c.budget.messageBytesMax { // gRPC refuses a larger message by its prefix
+		c.expected = c.in.size()
+		c.err = c.growRequest(min(c.expected, c.budget.WindowBytes()))
+		if c.in.prefix[0] != 0 {
+			c.expected = min(gzipFactorMax*c.expected, c.budget.messageBytesMax)
+		}
+	}
+	if c.err != nil {
+		c.wire.refused = c
+	}
+	if c.announcedWake != nil {
+		close(c.announcedWake)
+	}
+}
+
+// countLocked updates the count of Unfinished. Large headers count until the call ends.
+func (c *grpcCall) countLocked() {
+	switch {
+	case c.closed && !c.running: // a stream can receive after its end
+	case !c.opened:
+		c.setUnfinished(c.buffered + c.header + openingBytes)
+	case c.header > headerBytesFree:
+		c.setUnfinished(c.buffered + c.header)
+	default:
+		c.setUnfinished(c.buffered)
+	}
+}
+
+// Write implements net.Conn. It follows the frames first, so a client that has a response finds its call ended.
+func (w *grpcConn) Write(b []byte) (int, error) {
+	w.mu.Lock()
+	w.out.Follow(b, w.onWriteLocked)
+	w.mu.Unlock()
+	return w.Conn.Write(b)
+}
+
+func (w *grpcConn) onWriteLocked(piece []byte, _ bool) {
+	h := &w.out.Header
+	c := w.calls[h.StreamID]
+	switch {
+	case c == nil:
+	case h.Type == http2.FrameRSTStream || (h.Type == http2.FrameHeaders && h.Flags.Has(http2.FlagHeadersEndStream)):
+		w.closeLocked(h.StreamID, c)
+	case h.Type == http2.FrameData && c.limited():
+		for range c.out.follow(piece) {
+			c.delivered()
+		}
+	}
+}
+
+// closeLocked records the end of a stream.
+func (w *grpcConn) closeLocked(id uint32, c *grpcCall) {
+	delete(w.calls, id)
+	c.closed = true
+	if !c.running {
+		c.end()
+	}
+}
+
+// Close implements net.Conn. A relayed connection can end before its socket does.
+func (w *grpcConn) Close() error {
+	w.mu.Lock()
+	w.closed = true
+	for id, c := range w.calls {
+		w.closeLocked(id, c)
+	}
+	w.mu.Unlock()
+	return w.Conn.Close()
+}

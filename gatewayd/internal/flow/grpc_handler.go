@@ -1,0 +1,189 @@
+package flow
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+)
+
+// Counted returns a service whose unary calls wait for their turn before they receive a large request. An interceptor
+// cannot do that, because it runs when the request has arrived.
+func Counted(service *grpc.ServiceDesc) *grpc.ServiceDesc {
+	counted := *service
+	counted.Methods = slices.Clone(service.Methods)
+	for i, m := range service.Methods {
+		counted.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+			if c, ok := ctx.Value(callKey{}).(*grpcCall); ok {
+				defer c.leave()
+				err := c.enter(ctx)
+				if err != nil {
+					return nil, err
+				}
+			}
+			return m.Handler(srv, ctx, decode, intercept)
+		}
+	}
+	return &counted
+}
+
+// enter starts the handler, and waits until its first request may arrive. The caller must call leave, also after an error.
+func (c *grpcCall) enter(ctx context.Context) error {
+	c.wire.mu.Lock()
+	c.running = true
+	if c.limited() && !c.announced && !c.closed {
+		c.announcedWake = make(chan struct{})
+		c.wire.mu.Unlock()
+		select {
+		case <-c.announcedWake:
+		case <-ctx.Done():
+		}
+		c.wire.mu.Lock()
+	}
+	closed, expected, err := c.closed, c.expected, c.err
+	c.wire.mu.Unlock()
+	switch {
+	case closed:
+		return status.Error(codes.Canceled, context.Canceled.Error()) // no client receives it
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	case err == nil && expected > c.budget.WindowBytes():
+		return c.awaitRequest(ctx, expected)
+	}
+	return err
+}
+
+// leave ends the handler. The call then waits for its client to read the rest.
+func (c *grpcCall) leave() {
+	c.endTurn()
+	c.wire.mu.Lock()
+	defer c.wire.mu.Unlock()
+	c.running = false
+	if c.closed {
+		c.end()
+	} else {
+		c.owe(true)
+	}
+}
+
+// Received counts the decoded request m of the unary call ctx, or refuses the call. b may be nil.
+func (b *Budget) Received(ctx context.Context, m any) error {
+	if c, ok := ctx.Value(callKey{}).(*grpcCall); ok {
+		return c.receive(m)
+	}
+	if request := b.requestOf(ctx); request != nil {
+		return request.decoded(2 * memoryOf(m)) // the HTTP handler holds a copy
+	}
+	return nil
+}
+
+// receive removes a message from the count of Unfinished, and counts it if it is the call's only request.
+func (c *grpcCall) receive(m any) error {
+	c.wire.mu.Lock()
+	c.opened = true
+	c.buffered -= (c.buffered - c.in.partial()) / max(c.complete, 1) // exact for the last complete message
+	c.complete--
+	c.countLocked()
+	c.wire.mu.Unlock()
+	if !c.limited() || c.method.manyRequests {
+		return nil
+	}
+	return c.decoded(memoryOf(m))
+}
+
+// memoryOf estimates the memory of a decoded request.
+func memoryOf(m any) int64 {
+	switch m := m.(type) {
+	case codec.Decoded:
+		message, size := m.Decoded()
+		txn, _ := message.(*pb.TxnRequest)
+		return int64(size + min(size, codec.SharedBytesMin) + opBytes*countOps(txn))
+	case proto.Message:
+		return int64(proto.Size(m))
+	}
+	return 0
+}
+
+// countOps returns the number of comparisons and operations in a transaction, including nested ones.
+func countOps(txn *pb.TxnRequest) int {
+	n := len(txn.GetCompare())
+	for _, branch := range [...][]*pb.RequestOp{txn.GetSuccess(), txn.GetFailure()} {
+		for _, op := range branch {
+			n += 1 + countOps(op.GetRequestTxn())
+		}
+	}
+	return n
+}
+
+// ServeStream runs serve with a stream that counts its messages. b may be nil.
+func (b *Budget) ServeStream(stream grpc.ServerStream, serve func(grpc.ServerStream) error) error {
+	ctx := stream.Context()
+	c, ok := ctx.Value(callKey{}).(*grpcCall)
+	switch request := b.requestOf(ctx); {
+	case ok:
+		defer c.leave()
+		err := c.enter(ctx)
+		if err != nil {
+			return err
+		}
+		return serve(&countedStream{ServerStream: stream, ctx: ctx, call: &c.Call, wire: c})
+	case request != nil:
+		return serve(&countedStream{ServerStream: stream, ctx: context.WithValue(ctx, callKey{}, request), call: request})
+	case b != nil:
+		own := &Call{budget: b}
+		defer own.end()
+		return serve(&countedStream{ServerStream: stream, ctx: context.WithValue(ctx, callKey{}, own)})
+	}
+	return serve(stream)
+}
+
+// countedStream reports its messages to a Call.
+type countedStream struct {
+	grpc.ServerStream
+	ctx  context.Context
+	call *Call     // nil for a stream of a lock, an election or the console, because nothing reports its deliveries
+	wire *grpcCall // nil for a stream of the gateway to itself
+}
+
+func (s *countedStream) Context() context.Context { return s.ctx }
+
+func (s *countedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
+	switch {
+	case err != nil:
+	case s.wire != nil:
+		return s.wire.receive(m)
+	case s.call != nil && !s.call.method.manyRequests:
+		return s.call.decoded(2 * memoryOf(m))
+	}
+	return err
+}
+
+func (s *countedStream) SendMsg(m any) error {
+	if s.call.limited() {
+		s.call.sending(sizeOf(m))
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// sizeOf returns the size of a message, unless Unsent counts it.
+func sizeOf(m any) int {
+	switch m := m.(type) {
+	case *codec.Response:
+		if m.Receipt == nil {
+			return int(m.Len())
+		}
+	case codec.Encoded:
+		return m.Buffers().Len()
+	case proto.Message:
+		return proto.Size(m)
+	}
+	return 0
+}

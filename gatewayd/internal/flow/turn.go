@@ -1,0 +1,113 @@
+package flow
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/status"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// turnDelayMax limits the wait for a turn. Other clients' links determine that wait, so the request timeout does not apply.
+const turnDelayMax = 5 * time.Minute
+
+// turn lets a request that is larger than the window arrive. It lasts until the handler returns, so complete requests
+// cannot pile up behind a slow cluster. Before its turn, flow control keeps the rest of the request at the client.
+type turn struct {
+	ticket *admission.Ticket
+	bytes  int64
+	timer  *time.Timer // runs checkTurn
+	read   int64       // the connection's bytesRead at the last check
+}
+
+// awaitRequest waits until a request that will take the given memory may arrive, or refuses it. The caller has counted
+// the part of the request that arrives without a turn.
+func (c *Call) awaitRequest(ctx context.Context, bytes int64) error {
+	b := c.budget
+	ticket := b.turns.Enter(admission.Client{Connection: listener.ClientAddress(ctx)}, bytes, 0)
+	if ticket.Queued() {
+		err := c.awaitTicket(ctx, ticket)
+		if err != nil {
+			ticket.Release()
+			return err
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.turn = &turn{ticket: ticket, bytes: bytes, timer: time.AfterFunc(tickInterval, c.checkTurn), read: c.conn.bytesRead.Load()}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	c.addLocked(uploads, bytes)
+	return nil
+}
+
+func (c *Call) awaitTicket(ctx context.Context, ticket *admission.Ticket) error {
+	c.budget.queued.Add(1)
+	defer c.budget.queued.Add(-1)
+	c.conn.queued.Add(1)
+	defer c.conn.queued.Add(-1)
+	limited, cancel := context.WithTimeout(ctx, turnDelayMax)
+	defer cancel()
+	switch {
+	case ticket.Wait(limited) == nil:
+		c.conn.waitingSince.Store(new(time.Now())) // the wait was no silence
+		return nil
+	case ctx.Err() != nil:
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	return errs.ErrRequestTooManyRequests
+}
+
+// decoded counts the true memory of a complete request. The request gives up its turn if it may wait for ever, or if it
+// is far smaller than its compressed or unknown size has allowed for.
+func (c *Call) decoded(bytes int64) error {
+	c.owe(false)
+	c.mu.Lock()
+	if c.turn != nil && (c.method.kind != calls || 4*bytes < c.turn.bytes) {
+		c.endTurnLocked(0)
+	}
+	c.mu.Unlock()
+	return c.growRequest(bytes)
+}
+
+// checkTurn ends the turn of a client that hardly sends while others wait. The request may still arrive. Unfinished
+// limits it until then, and growRequest afterwards.
+func (c *Call) checkTurn() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t, read := c.turn, c.conn.bytesRead.Load()
+	switch {
+	case t == nil || !c.owed.Load():
+	case read-t.read >= progressBytesMin || c.budget.queued.Load() == 0 || !c.conn.reading.Load():
+		t.read = read
+		t.timer.Reset(tickInterval)
+	default:
+		c.endTurnLocked(c.unfinished.Load())
+	}
+}
+
+// endTurn ends the call's turn, if it has one.
+func (c *Call) endTurn() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.endTurnLocked(0)
+}
+
+// endTurnLocked is endTurn for a request of which the given bytes stay in memory.
+func (c *Call) endTurnLocked(remaining int64) {
+	if c.turn == nil {
+		return
+	}
+	c.turn.timer.Stop()
+	c.turn.ticket.Release()
+	c.turn = nil
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	c.addLocked(uploads, -c.charged[uploads])
+	growth := max(remaining-c.requestBytes, 0)
+	c.requestBytes += growth
+	c.addLocked(c.method.kind, growth)
+}

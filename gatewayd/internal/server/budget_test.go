@@ -1,0 +1,216 @@
+package server
+
+import (
+	"crypto/rand"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// load runs concurrent calls, and counts their results.
+type load struct {
+	sync.WaitGroup
+	succeeded, refused, failed atomic.Int64
+}
+
+func (l *load) start(calls int, call func() error) {
+	for range calls {
+		l.Go(func() {
+			switch err := call(); {
+			case err == nil:
+				l.succeeded.Add(1)
+			case errors.Is(err, errs.ErrRequestTooManyRequests):
+				l.refused.Add(1)
+			default:
+				l.failed.Add(1)
+			}
+		})
+	}
+}
+
+func randomValue(bytes int) []byte {
+	value := make([]byte, bytes)
+	rand.Read(value)
+	return value
+}
+
+// checkLimit waits for the gateway to become idle, and requires that it holds no more than its budget and serves a newcomer.
+func (g *budgeted) checkLimit() {
+	g.t.Helper()
+	synctest.Wait()
+	held := g.budget.Usage().Held
+	if held > budgetBytes {
+		g.t.Errorf("clients hold %d bytes", held)
+	}
+	began := time.Now()
+	g.client()
+	if time.Since(began) > 0 {
+		g.t.Errorf("a small put has waited %v", time.Since(began))
+	}
+}
+
+// skipRelay skips a test whose client stops reading. The relay then holds a mutex, which keeps simulated time from advancing.
+func (g *budgeted) skipRelay() {
+	if !g.path.json && g.path.protocols != nil {
+		g.t.Skip("the relay cannot stall in simulated time")
+	}
+}
+
+func TestLargeRequestsTakeTurns(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		const uploads = 20
+		value := randomValue(mib / 2)
+		var l load
+		c := g.client()
+		l.start(uploads, func() error { return c.put("k", value) })
+		time.Sleep(time.Minute)
+		g.checkLimit()
+		serving := g.serving.Load()
+		if serving < 1 || serving > 4 {
+			t.Errorf("%d requests of 512 KiB have arrived, with turns for 2 MiB", serving)
+		}
+		close(g.release)
+		l.Wait()
+		if l.succeeded.Load() != uploads {
+			t.Errorf("%d requests were refused, and %d failed", l.refused.Load(), l.failed.Load())
+		}
+	})
+}
+
+func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
+	ops := slices.Repeat([]*pb.RequestOp{{}}, 4000)
+	medium, large := randomValue(20<<10), randomValue(200<<10)
+	for name, c := range map[string]struct {
+		calls, servedMax int64
+		call             func(*client) error
+	}{
+		"small":           {400, 350, func(c *client) error { return c.put("k", nil) }},
+		"medium":          {200, 150, func(c *client) error { return c.put("k", medium) }},
+		"large":           {120, 30, func(c *client) error { return c.put("k", large) }},
+		"many operations": {20, 8, func(c *client) error { return c.call(pb.KV_Txn_FullMethodName, "kv/txn", &pb.TxnRequest{Success: ops}) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onEachPath(t, func(t *testing.T, g *budgeted) {
+				var l load
+				for _, heavy := range []*client{g.client(), g.client(), g.client(), g.client()} {
+					l.start(int(c.calls/4), func() error { return c.call(heavy) })
+				}
+				time.Sleep(time.Minute)
+				if g.path.json && g.path.protocols == nil { // each call has its own connection, and so a claim to the reserve
+					synctest.Wait()
+				} else {
+					g.checkLimit()
+				}
+				serving := g.serving.Load()
+				close(g.release)
+				l.Wait()
+				if serving == 0 || serving > c.servedMax || l.refused.Load() == 0 || l.failed.Load() > 0 {
+					t.Errorf("%d calls were served at once, %d were refused, and %d failed", serving, l.refused.Load(), l.failed.Load())
+				}
+			})
+		})
+	}
+}
+
+func TestStoppedUploadsGiveWay(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		close(g.release)
+		value := randomValue(mib / 2)
+		var stopped load
+		for range 30 {
+			c := g.client()
+			c.sendable.Store(mib / 8)
+			stopped.start(1, func() error { return c.put("k", value) })
+			time.Sleep(time.Second)
+		}
+		time.Sleep(time.Minute)
+		g.checkLimit()
+		began := time.Now()
+		g.must(g.client().put("k", value))
+		if time.Since(began) > 2*time.Second {
+			t.Errorf("an upload has waited %v", time.Since(began))
+		}
+	})
+}
+
+func TestStalledWatchersStayWithinTheBudgetAndLoseNothing(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		g.skipRelay()
+		g.write(100, 10<<10)
+		var watchers []func(int64) error
+		for i := range int64(10) {
+			watchers = append(watchers, g.client().follow(1+i))
+		}
+		g.write(100, 10<<10)
+		time.Sleep(time.Hour)
+		g.checkLimit()
+		for _, readUpTo := range watchers {
+			g.must(readUpTo(200))
+		}
+	})
+}
+
+func TestStalledWatchersGiveWayToOneThatReads(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		g.skipRelay()
+		var stalled []func(int64) error
+		for range 12 {
+			stalled = append(stalled, g.client().follow(1))
+		}
+		readUpTo := g.client().follow(1)
+		g.write(4, mib-1000)
+		var reading sync.WaitGroup
+		reading.Go(func() {
+			err := readUpTo(4)
+			if err != nil {
+				t.Error(err)
+			}
+		})
+		synctest.Wait()
+		held := g.budget.Usage().Held
+		if held > budgetBytes+4*mib { // the last message that found room may be of any size
+			t.Errorf("clients hold %d bytes", held)
+		}
+		reading.Wait()
+		time.Sleep(time.Minute)
+		if !slices.ContainsFunc(stalled, func(read func(int64) error) bool { return read(4) != nil }) {
+			t.Error("no stalled client was disconnected")
+		}
+	})
+}
+
+func TestWatchersBeyondTheBudgetAreRefused(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		c := g.client()
+		for _, key := range [][]byte{randomValue(300 << 10), []byte("k")} {
+			var refusal error
+			for created := 0; refusal == nil; created++ {
+				if created == 200 {
+					t.Fatalf("%d watchers were created", created)
+				}
+				next, err := c.watch(&pb.WatchCreateRequest{Key: key})
+				var r *pb.WatchResponse
+				if err == nil {
+					r, err = next()
+				}
+				refusal = rpctypes.Error(err)
+				if r.GetCanceled() {
+					refusal = errors.New(r.CancelReason)
+				}
+			}
+			if refusal.Error() != rpctypes.ErrTooManyRequests.Error() {
+				t.Errorf("the refusal is %v", refusal)
+			}
+		}
+		g.checkLimit()
+	})
+}
