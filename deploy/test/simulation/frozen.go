@@ -30,6 +30,10 @@ const (
 	completesWithin = time.Minute
 	// backlogCalls is more than the gateway's smallest budget would hold at 16 KiB for each call.
 	backlogCalls = 600
+	// floodStreams is more watch streams than the smallest budget admits.
+	floodStreams = 700
+	// largeRequests are more than have a turn at once with the smallest budget.
+	largeRequests, largeRequestBytes = 12, mib
 )
 
 // checkFrozenClients freezes clients of one gateway in the middle of large responses. It fails unless every request of
@@ -51,6 +55,7 @@ func (o *operator) checkFrozenClients() {
 		kv := pb.NewKVClient(o.connect(m, freezeAfterBytes))
 		go calls["large list"](context.Background(), kv)
 		go calls[pick(o.r, "large list", "stream", "put with prev_kv", "transaction")](context.Background(), kv)
+		go o.watchFrozenKeys(context.Background(), o.connect(m, freezeAfterBytes))
 		o.pause()
 	}
 	var running sync.WaitGroup
@@ -69,8 +74,46 @@ func (o *operator) checkFrozenClients() {
 	for range backlogCalls {
 		complete("small list", func(ctx context.Context) error { return calls["small list"](ctx, healthy) })
 	}
+	complete("watch", func(ctx context.Context) error { return o.watchFrozenKeys(ctx, o.connect(m, math.MaxInt)) })
 	complete("JSON get", func(ctx context.Context) error { return o.getJSON(ctx, m) })
 	running.Wait()
+
+	flood := o.connect(m, math.MaxInt)
+	defer flood.Close()
+	if o.r.IntN(4) == 0 {
+		for range floodStreams {
+			_, _ = pb.NewWatchClient(flood).Watch(context.Background()) // the gateway may refuse it
+		}
+	}
+	large := &pb.RangeRequest{Key: []byte(frozenPrefixEnd), RangeEnd: append([]byte(frozenPrefixEnd), make([]byte, largeRequestBytes)...)}
+	for range largeRequests {
+		complete("large request", func(ctx context.Context) error {
+			_, err := healthy.Range(ctx, large)
+			return err
+		})
+	}
+	running.Wait()
+}
+
+// watchFrozenKeys watches the frozen keys, writes one of them, and reads up to its event.
+func (w *world) watchFrozenKeys(ctx context.Context, conn *grpc.ClientConn) error {
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
+		return err
+	}
+	create := &pb.WatchCreateRequest{Key: []byte(frozenPrefix), RangeEnd: []byte(frozenPrefixEnd)}
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // Recv returns the error
+	r, err := stream.Recv()
+	if err == nil && !r.Canceled {
+		_, err = pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: frozenPut(0).Key, IgnoreValue: true})
+	}
+	for err == nil && !r.Canceled && len(r.Events) == 0 {
+		r, err = stream.Recv()
+	}
+	if r.GetCanceled() {
+		return fmt.Errorf("the watch was canceled: %s", r.CancelReason)
+	}
+	return err
 }
 
 func frozenPut(i int) *pb.PutRequest {

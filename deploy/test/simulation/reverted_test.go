@@ -47,9 +47,10 @@ var reverts = []struct {
 			"q := r.link(id).submit(ctx, read, floor); return q.wait(ctx, q.overdue)"},
 	}},
 	{"frozen-clients-block-reads", plainSeeds, `beside \d+ frozen clients`, []edit{
-		{"gatewayd/internal/flow/unsent.go", "return a.small.bytes < allowanceBytes", "return false"},
-		{"gatewayd/internal/flow/unsent.go", "case a.large.bytes == 0 && u.overdraft == nil:", "case false:"},
+		{"gatewayd/internal/flow/unsent.go", "&& a.small.bytes < allowanceBytes &&", "&& false &&"},
+		{"gatewayd/internal/flow/unsent.go", "case c.pool.bytes == 0 && u.overdraft == nil:", "case false:"},
 		{"gatewayd/internal/flow/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
+		{"gatewayd/internal/flow/budget_stall.go", "return t.stall.ticks >= stallTicks", "return false"},
 	}},
 	{"forced-while-copying", `Theme: .*Members:3 .*Split:false.*SelfHeal:true`, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
