@@ -16,11 +16,7 @@ import (
 // Run reads the first revision, and returns ctx's error when ctx ends. No write is proposed before that read has succeeded.
 func (p *Proposals) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		at, _, err := p.index.Wait(ctx)
-		var result store.Result
-		if err == nil { // no alarm and no permission check refuses this read
-			result, err = p.reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, store.FloorAt(at, 0))
-		}
+		result, err := p.readFirst(ctx)
 		if err == nil {
 			p.quorum.first.Store(result.Revision)
 			close(p.quorum.confirmed)
@@ -30,6 +26,29 @@ func (p *Proposals) Run(ctx context.Context) error {
 	}
 	<-ctx.Done()
 	return ctx.Err()
+}
+
+// readFirst makes a linearizable read that no alarm and no permission check refuses. It fails when a later term begins,
+// because a rollback of disks may have removed the entry of its read index. No store would ever reach that position.
+func (p *Proposals) readFirst(ctx context.Context) (store.Result, error) {
+	at, term, err := p.index.Wait(ctx)
+	if err != nil {
+		return store.Result{}, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		defer cancel()
+		d := p.quorum.directory
+		for changed := d.Changed(); d.View().Term <= term; changed = d.Changed() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return p.reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, store.FloorAt(at, 0))
 }
 
 // awaitFirst is AwaitLeader that also waits for the first revision, all within one request timeout.
