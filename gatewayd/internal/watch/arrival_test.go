@@ -3,6 +3,7 @@ package watch_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -96,5 +97,33 @@ func TestCompactionSparesAWatcherThatCatchesUpOnItsWait(t *testing.T) {
 	got := c.recv()
 	if len(got.Events) == 0 || got.Events[0].Kv.ModRevision != origin+1 {
 		t.Errorf("got %v, want the event of revision %d", got, origin+1)
+	}
+}
+
+func TestWatcherThatArrivesBeforeTheChangeFeed(t *testing.T) {
+	for name, test := range map[string]struct{ first, origin int64 }{
+		"begins after the first revision":                {2, 2},
+		"begins with the feed if there is no first read": {0, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, func(_ *watch.Config, d *watch.Deps) {
+					d.FirstRevision = func(context.Context) int64 { return test.first }
+				})
+				w.store.write(put("before", ""))
+				c := w.client()
+				c.create(everything())
+				synctest.Wait()
+				w.raise(w.store.write(put("behind the request", "")))
+				w.lose()
+				got := c.recv().Header.Revision
+				if got != test.origin {
+					t.Fatalf("the watcher begins after revision %d, want %d", got, test.origin)
+				}
+				w.put(put("last", ""))
+				want := w.store.expect("\x00", "\x00", test.origin+1, false, false, false)
+				requireSeen(t, c.events(len(want)), want)
+			})
+		})
 	}
 }

@@ -33,6 +33,8 @@ type stream struct {
 	// logsIn is true if the client logs in before it opens a stream.
 	logsIn bool
 	note   foundNote
+	// opened is closed once the hub knows the stream.
+	opened chan struct{}
 
 	// The rest belongs to the hub.
 
@@ -56,12 +58,14 @@ type stream struct {
 // status, the client receives that status.
 func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 	ctx := call.Context()
+	s := &stream{rpc: call, call: flow.CallOf(ctx), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
+	s.out = newOutbox(h.cfg.OutboxBytesMax, s.call)
+	s.opened = make(chan struct{})
+	go s.receive(h) // notes the arrival of the first request while the hub is not ready, and ends with the call
 	err := h.awaitReady(ctx)
 	if err != nil {
 		return err
 	}
-	s := &stream{rpc: call, call: flow.CallOf(ctx), caller: h.deps.Load.Caller(ctx), watchers: make(map[int64]*watcher)}
-	s.out = newOutbox(h.cfg.OutboxBytesMax, s.call)
 	s.resumes, s.resumesAtProgress = rpc.Resumes(ctx), rpc.ResumesAtProgress(ctx)
 	s.logsIn, s.openedAt = rpc.HasToken(ctx) && rpc.LogsInForStreams(ctx), h.deps.Clock.Now()
 	if !h.post(request{stream: s, kind: opened}) {
@@ -73,7 +77,7 @@ func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 		}
 	})
 	defer stop()
-	go s.receive(h) // ends with the call
+	close(s.opened)
 	err = s.send(h)
 	h.post(request{stream: s, kind: closed})
 	if errors.Is(err, rpc.ErrCutOff) {
@@ -145,15 +149,19 @@ func (s *stream) receive(h *Hub) {
 }
 
 // read turns a message of the client into a request to the hub. It ignores an unknown message, as etcd does. A create
-// request may wait for the gateway's first revision, its permission and a note, so these steps run outside the hub's lock.
+// request may wait for the change feed, the gateway's first revision, its permission and a note, so these steps run outside
+// the hub's lock.
 func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
+	arrival := h.latestRevision()
+	select {
+	case <-s.opened:
+	case <-s.rpc.Context().Done():
+		return request{}, false
+	}
 	if create := in.GetCreateRequest(); create != nil {
-		r := request{stream: s, kind: created, create: create, arrival: h.deps.Floor()}
-		h.mu.Lock()
-		r.arrival = max(r.arrival, h.current)
-		h.mu.Unlock()
-		if create.StartRevision == 0 && h.deps.FirstRevision != nil {
-			r.arrival = max(r.arrival, h.deps.FirstRevision(s.rpc.Context()))
+		r := request{stream: s, kind: created, create: create}
+		if create.StartRevision == 0 {
+			r.arrival = h.origin(s.rpc.Context(), arrival)
 		}
 		if len(create.Key) == 0 { // an empty key stands for the lowest key
 			create.Key = []byte{0}
@@ -174,6 +182,27 @@ func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 		return request{stream: s, kind: progressed}, true
 	}
 	return request{}, false
+}
+
+// latestRevision returns the highest revision that the gateway has returned or that the change feed has delivered.
+func (h *Hub) latestRevision() int64 {
+	floor := h.deps.Floor()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return max(floor, h.current)
+}
+
+// origin returns the revision after which a watcher without a start revision begins. arrival is the latest revision at the
+// arrival of its request, which may precede the change feed's first batch.
+func (h *Hub) origin(ctx context.Context, arrival int64) int64 {
+	var first int64
+	if h.deps.FirstRevision != nil {
+		first = h.deps.FirstRevision(ctx)
+	}
+	if first == 0 { // the gateway has proposed no client write yet
+		return h.latestRevision()
+	}
+	return max(arrival, first)
 }
 
 // send writes the responses of the outbox until the stream ends, and returns the stream's status.
