@@ -114,7 +114,8 @@ type Guard struct {
 	announced  atomic.Uint64 // latest version seen on the change feed
 	hashing    chan struct{}
 	hashQueue  atomic.Int64                    // callers that wait for hashing
-	hashTime   atomic.Int64                    // duration of the last hash, in nanoseconds
+	lastHash   atomic.Int64                    // duration of the last hash, in nanoseconds
+	hashTime   atomic.Int64                    // the shorter of the last two durations, so that one slow hash does not count
 	misread    atomic.Pointer[misreadPassword] // see compareInitial
 	// next is the round that has not been asked yet; wanted has a token if somebody waits for it.
 	next   atomic.Pointer[round]

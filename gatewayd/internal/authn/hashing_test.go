@@ -76,6 +76,7 @@ func TestLoginsThatCanSucceedAreHashed(t *testing.T) {
 		"the last in the queue":              {{{hashTakes, 0}, {hashTakes, 0}, {hashTakes, 3*hashTakes + time.Millisecond}}},
 		"a long wait with time to spare":     {{slow, {hashTakes, 0}, {hashTakes, time.Minute + time.Second}, {hashTakes, 0}}},
 		"behind a slow hash":                 {{{10 * hashTakes, 0}, {hashTakes, 25 * hashTakes}, {hashTakes, 0}}},
+		"a long wait behind a slow hash":     {{{hashTakes, 0}, {30 * hashTakes, 0}, {hashTakes, 50 * hashTakes}, {hashTakes, 0}}},
 		"after a slow hash":                  {{slow}, {{hashTakes, time.Second}, {hashTakes, time.Second}, {hashTakes, time.Second}}},
 	} {
 		withOneHashAtATime(t, func(t *testing.T, g *Guard) {
@@ -93,4 +94,22 @@ func TestLoginsThatCanSucceedAreHashed(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBurstThatFitsItsTimeoutIsHashedInParallel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const parallel = 4
+		const rounds = 3
+		g := &Guard{hashing: make(chan struct{}, parallel)}
+		var all sync.WaitGroup
+		for range parallel * rounds {
+			all.Go(func() {
+				if !hashWithin(t, g, hashTakes, rounds*hashTakes+hashTakes/2) {
+					t.Error("a login has failed")
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		all.Wait()
+	})
 }

@@ -69,8 +69,9 @@ func (g *Guard) hash(ctx context.Context, password string) (hashed string, err e
 // costly runs f, which computes a bcrypt hash. Only a few hashes run at a time, and callers wait in the order of arrival.
 //
 // Under overload, the oldest caller is about to time out, so its hash would be wasted. Such a caller gives up its turn if
-// others are waiting, if it has waited for more than half of its time, and if the rest is shorter than two hashes. It then
-// fails at its deadline, as at an overloaded etcd. clientv3 would repeat the call at once after an earlier timeout.
+// the other waiting callers can fill all slots, if it has waited for more than half of its time, and if the rest is shorter
+// than two hashes. It then fails at its deadline, as at an overloaded etcd. clientv3 would repeat the call at once after an
+// earlier timeout.
 func (g *Guard) costly(ctx context.Context, f func() error) error {
 	arrived := time.Now()
 	g.hashQueue.Add(1)
@@ -80,7 +81,7 @@ func (g *Guard) costly(ctx context.Context, f func() error) error {
 		g.hashQueue.Add(-1)
 		return status.FromContextError(ctx.Err()).Err()
 	}
-	othersWait := g.hashQueue.Add(-1) > 0
+	othersWait := g.hashQueue.Add(-1) >= int64(cap(g.hashing))
 	began := time.Now()
 	deadline, limited := ctx.Deadline()
 	if othersWait && limited && deadline.Sub(began) < min(began.Sub(arrived), 2*time.Duration(g.hashTime.Load())) {
@@ -89,7 +90,8 @@ func (g *Guard) costly(ctx context.Context, f func() error) error {
 		return status.FromContextError(ctx.Err()).Err()
 	}
 	defer func() {
-		g.hashTime.Store(int64(time.Since(began)))
+		took := int64(time.Since(began))
+		g.hashTime.Store(min(took, g.lastHash.Swap(took)))
 		<-g.hashing
 	}()
 	return f()
