@@ -64,6 +64,9 @@ func (c *Call) Queue(cost int64) {
 func (c *Call) sending(bytes int) {
 	cost := min(c.Cost(bytes, 1), math.MaxInt32)
 	c.mu.Lock()
+	if len(c.unsent) == 0 {
+		c.unsent = c.few[:0]
+	}
 	c.unsent = append(c.unsent, int32(cost))
 	c.mu.Unlock()
 	c.Queue(cost)
@@ -73,12 +76,7 @@ func (c *Call) sending(bytes int) {
 func (c *Call) delivered() {
 	c.mu.Lock()
 	var cost int32
-	switch len(c.unsent) {
-	case 0:
-	case 1:
-		cost = c.unsent[0]
-		c.unsent = c.unsent[:0] // the next message needs no allocation
-	default:
+	if len(c.unsent) > 0 {
 		cost = c.unsent[0]
 		c.unsent = c.unsent[1:]
 	}

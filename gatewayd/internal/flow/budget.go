@@ -66,6 +66,8 @@ type Budget struct {
 	log                       *slog.Logger
 	warning                   rate.Sometimes
 
+	refusedAt atomic.Pointer[time.Time] // of the last refusal
+
 	turns  *admission.Queue
 	queued atomic.Int64 // requests that wait for a turn
 
@@ -83,6 +85,8 @@ type Budget struct {
 // tenant is a connection's part in a Budget.
 type tenant struct {
 	bytesRead, bytesWritten atomic.Int64
+	// admitted counts the calls that have not ended.
+	admitted atomic.Int64
 	// owed counts the calls that wait for the client to send a request or to read a response.
 	owed atomic.Int64
 	// queued counts the requests that wait for a turn.
@@ -197,6 +201,7 @@ func (b *Budget) setResponses(bytes int64) (limit int64) {
 // refuseLocked counts a refusal, and logs at most one in warningInterval.
 func (b *Budget) refuseLocked(client string) {
 	b.refusals++
+	b.refusedAt.Store(new(time.Now()))
 	held := b.held
 	b.warning.Do(func() {
 		go b.log.Warn("refusing requests because clients hold their share of the memory budget; raise --memory-budget or add gateways",

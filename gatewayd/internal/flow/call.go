@@ -63,25 +63,26 @@ func methodOf(name string) method {
 // Call is the part of one gRPC call or JSON request in a Budget. It is safe for concurrent use. A nil Call, and one without
 // a Budget, has no limit.
 type Call struct {
+	// The first fields are those that every message of a stream uses, so that they share a cache line.
 	budget *Budget
-	conn   *intake // nil for a call of the gateway to itself
-	method method
 	// requestID is 0 unless the call is a JSON request.
 	requestID int64
+	backlog   atomic.Int64
+	mu        sync.Mutex // guards the next three fields
+	unsent    []int32    // the cost of each message that the transport has queued
+	few       [2]int32   // room for unsent while the client keeps up
+	turn      *turn
 
+	conn       *intake // nil for a call of the gateway to itself
+	method     method
 	unfinished atomic.Int64 // in the count of Unfinished
 	owed       atomic.Bool  // in tenant.owed
-	backlog    atomic.Int64
 
-	// The mutex of the Budget guards these fields.
-	charged      charges
-	requestBytes int64 // the part of charged that is for the request
-	watcherBytes int64
-	ended        bool
-
-	mu     sync.Mutex
-	turn   *turn
-	unsent []int32 // the cost of each message that the transport has queued
+	// The mutex of the Budget guards the remaining fields.
+	charged         charges
+	requestBytes    int64 // the part of charged that is for the request
+	watcherBytes    int64
+	admitted, ended bool
 }
 
 type callKey struct{}
@@ -109,6 +110,8 @@ func (c *Call) begin(control *listener.Conn, extra int64) error {
 	c.conn.control = control
 	err := c.takeLocked(c.method.bytes + extra)
 	if err == nil {
+		c.admitted = true
+		c.conn.admitted.Add(1)
 		c.owe(!c.method.manyRequests)
 	}
 	return err
@@ -222,7 +225,9 @@ func (c *Call) end() {
 		c.addLocked(kind(k), -bytes)
 	}
 	c.ended = true
-	if c.conn != nil {
+	if c.admitted {
+		c.admitted = false
+		c.conn.admitted.Add(-1)
 		c.conn.ended++
 		if c.conn.reserved[c.method.kind] == c {
 			c.conn.reserved[c.method.kind] = nil

@@ -60,12 +60,13 @@ type grpcConn struct {
 
 // grpcCall is a Call on a grpcConn. It ends when its stream is closed and its handler does not run.
 type grpcCall struct {
+	out messages // the mutex of wire guards it
 	Call
 	wire *grpcConn
 	done <-chan struct{} // of the call's context
 
 	// The mutex of wire guards the remaining fields.
-	in, out       messages
+	in            messages
 	buffered      int64 // bytes that the handler has not received
 	complete      int64 // messages among them
 	header        int64 // memory of the headers
@@ -233,13 +234,18 @@ func (w *grpcConn) onWriteLocked(piece []byte, _ bool) {
 	c := w.calls[h.StreamID]
 	switch {
 	case c == nil:
-	case h.Type == http2.FrameRSTStream || (h.Type == http2.FrameHeaders && h.Flags.Has(http2.FlagHeadersEndStream)):
+	case endsStream(h):
 		w.closeLocked(h.StreamID, c)
 	case h.Type == http2.FrameData && c.limited():
 		for range c.out.follow(piece) {
 			c.delivered()
 		}
 	}
+}
+
+// endsStream reports whether a frame of the server is the last of its stream.
+func endsStream(h *http2.FrameHeader) bool {
+	return h.Type == http2.FrameRSTStream || (h.Type <= http2.FrameHeaders && h.Flags.Has(http2.FlagDataEndStream))
 }
 
 // closeLocked records the end of a stream.

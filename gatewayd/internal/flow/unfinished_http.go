@@ -51,7 +51,7 @@ func ServeHTTP(s *http.Server, l net.Listener) error {
 	s.HTTP2.MaxReadFrameSize = frameBytesMax
 	s.MaxHeaderBytes = HeaderBytesMax
 	listener.AcceptWrapped(s)
-	return s.Serve(l)
+	return s.Serve(wrapping{l, paceStreams})
 }
 
 func headerBytes(header map[string][]string) (bytes int64) {

@@ -1,0 +1,115 @@
+package flow
+
+import (
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+)
+
+const (
+	// excessStreamsMin is how many open streams that the Budget has not admitted a connection may always have.
+	excessStreamsMin = 8
+	// overloadTime is how long after a refusal connections are paced.
+	overloadTime = 5 * time.Second
+	// excessWaitMax is how long a paced connection waits while none of its streams ends.
+	excessWaitMax = time.Second
+	// excessPoll is the interval at which a paced connection checks its streams.
+	excessPoll = time.Millisecond
+)
+
+// http2Conn is an HTTP/2 connection of the HTTP server. net/http starts a goroutine for each stream before anything can
+// refuse it, and reads new streams faster than it sends refusals. While the Budget refuses calls, http2Conn therefore
+// reads on only when the earlier streams have been admitted or have ended.
+type http2Conn struct {
+	net.Conn
+	intake *intake
+
+	// These fields belong to the goroutine that reads.
+	in        listener.Frames
+	newest    uint32 // the ID of the last stream
+	began     bool   // the last frame has begun a stream
+	excessMax int64
+
+	mu   sync.Mutex
+	out  listener.Frames
+	open map[uint32]struct{}
+}
+
+// paceStreams returns an http2Conn for a connection with HTTP/2 and a Budget, and otherwise conn.
+func paceStreams(conn net.Conn) net.Conn {
+	c := intakeOf(conn)
+	if c == nil || c.limit.Budget == nil || !listener.NegotiatedHTTP2(conn) {
+		return conn
+	}
+	return &http2Conn{Conn: conn, intake: c, in: listener.ClientFrames(), excessMax: excessStreamsMin, open: map[uint32]struct{}{}}
+}
+
+// NetConn implements the contract of listener.Find.
+func (c *http2Conn) NetConn() net.Conn { return c.Conn }
+
+// Read implements net.Conn.
+func (c *http2Conn) Read(b []byte) (int, error) {
+	if c.began {
+		c.began = false
+		c.awaitExcess()
+	}
+	n, err := c.Conn.Read(b)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.in.Follow(b[:n], func([]byte, bool) {
+		switch h := &c.in.Header; {
+		case h.Type == http2.FrameHeaders && h.StreamID > c.newest:
+			c.newest = h.StreamID
+			c.began = true
+			c.open[h.StreamID] = struct{}{}
+		case h.Type == http2.FrameRSTStream:
+			delete(c.open, h.StreamID)
+		}
+	})
+	return n, err
+}
+
+// awaitExcess waits during an overload until few streams are in excess. Those streams may need frames that have not been
+// read, so a wait in vain doubles their limit for the rest of the overload.
+func (c *http2Conn) awaitExcess() {
+	refusedAt := c.intake.limit.Budget.refusedAt.Load()
+	if refusedAt == nil || time.Since(*refusedAt) > overloadTime {
+		c.excessMax = excessStreamsMin
+		return
+	}
+	began := time.Now()
+	for least := c.excess(); least > c.excessMax; time.Sleep(excessPoll) {
+		switch excess := c.excess(); {
+		case excess <= c.excessMax || c.intake.closed.Load():
+			return
+		case excess < least:
+			least = excess
+			began = time.Now()
+		case time.Since(began) > excessWaitMax:
+			c.excessMax = 2 * excess
+			return
+		}
+	}
+}
+
+func (c *http2Conn) excess() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return int64(len(c.open)) - c.intake.admitted.Load()
+}
+
+// Write implements net.Conn.
+func (c *http2Conn) Write(b []byte) (int, error) {
+	c.mu.Lock()
+	c.out.Follow(b, func([]byte, bool) {
+		if endsStream(&c.out.Header) {
+			delete(c.open, c.out.Header.StreamID)
+		}
+	})
+	c.mu.Unlock()
+	return c.Conn.Write(b)
+}
