@@ -55,7 +55,6 @@ func (c *Config) shares() shares {
 	}
 	if c.UnsentBytesMax != FromBudget {
 		s.unsent = c.UnsentBytesMax
-		s.clients = max(s.clients, s.unsent/5*8) // one use takes at most five eighths
 	}
 	return s
 }

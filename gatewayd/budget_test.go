@@ -21,7 +21,7 @@ func TestSharesOfTheBudget(t *testing.T) {
 		},
 		"flags override shares, and the largest request fits the queue": {
 			args: []string{"--memory-budget=32MiB", "--cache-bytes=0", "--watch-ring-bytes=0", "--unsent-bytes=1GiB"},
-			want: shares{unsent: 1024 * mib, waiting: 16 * mib, inflight: 4 * mib, watchers: 16 * mib, clients: 1024 * mib / 5 * 8},
+			want: shares{unsent: 1024 * mib, waiting: 16 * mib, inflight: 4 * mib, watchers: 16 * mib, clients: 16 * mib},
 		},
 	} {
 		cfg, fs := DefaultConfig(), pflag.NewFlagSet(name, pflag.ContinueOnError)

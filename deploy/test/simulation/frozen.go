@@ -33,7 +33,8 @@ const (
 	// floodStreams is more watch streams than the smallest budget admits.
 	floodStreams = 700
 	// largeRequests are more than have a turn at once with the smallest budget.
-	largeRequests, largeRequestBytes = 12, mib
+	largeRequests     = 12
+	largeRequestBytes = mib
 )
 
 // checkFrozenClients freezes clients of one gateway in the middle of large responses. It fails unless every request of

@@ -50,7 +50,7 @@ var reverts = []struct {
 		{"gatewayd/internal/flow/unsent.go", "&& a.small.bytes < allowanceBytes &&", "&& false &&"},
 		{"gatewayd/internal/flow/unsent.go", "case c.pool.bytes == 0 && u.overdraft == nil:", "case false:"},
 		{"gatewayd/internal/flow/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
-		{"gatewayd/internal/flow/budget_stall.go", "return t.stall.ticks >= stallTicks", "return false"},
+		{"gatewayd/internal/flow/budget_stall.go", "return s.ticks >= stallTicks", "return false"},
 	}},
 	{"forced-while-copying", `Theme: .*Members:3 .*Split:false.*SelfHeal:true`, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},

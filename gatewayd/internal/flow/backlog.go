@@ -1,6 +1,10 @@
 package flow
 
-import "math"
+import (
+	"context"
+	"math"
+	"time"
+)
 
 const (
 	// backlogStepBytes is the step in which a backlog is counted. A client that keeps up with small events therefore never
@@ -8,8 +12,12 @@ const (
 	backlogStepBytes = 8 << 10
 	// backlogShare is the part of the remaining room that the backlog of one stream may take.
 	backlogShare = 16
+	// mediumBytesMax is the cost up to which a message may take the last room for backlogs.
+	mediumBytesMax = 128 << 10
 	// queuedMessageBytes estimates the memory of a queued message without its content.
 	queuedMessageBytes = 256
+	// copiesOnTheWay is how often a message is in memory if the gateway decodes it again: for JSON, an election or the console.
+	copiesOnTheWay = 1 + jsonFactor
 )
 
 // BacklogRoom returns how many bytes the backlogs of all streams may still grow.
@@ -22,28 +30,48 @@ func (b *Budget) BacklogRoom() int64 {
 	return b.roomLocked(backlog)
 }
 
-// Cost returns the memory of some messages, which have the given bytes together, while they wait for the client.
-func (c *Call) Cost(bytes, messages int) int64 {
-	cost := int64(bytes)
-	if c != nil && c.requestID != 0 {
-		cost *= 1 + jsonFactor
+// Copies is how often each message of a call is in memory while it waits for the client. The senders of a stream keep this
+// value, because a read of the Call for each small message would cost a cache miss.
+type Copies int32
+
+// Copies returns the Copies of the call.
+func (c *Call) Copies() Copies {
+	if c != nil && (c.requestID != 0 || c.conn == nil || c.method.election) {
+		return copiesOnTheWay
 	}
-	return cost + int64(messages)*queuedMessageBytes
+	return 1
 }
 
-// KeepsUp reports whether the client has read all but a few bytes of its stream.
-func (c *Call) KeepsUp() bool { return c == nil || c.backlog.Load() < backlogStepBytes }
+// Cost returns the memory of some messages that have the given bytes together.
+func (n Copies) Cost(bytes, messages int) int64 {
+	return int64(n)*int64(bytes) + int64(messages)*queuedMessageBytes
+}
 
-// MayQueue reports whether a message of the given cost may join the backlog of a stream. A client that keeps up gets a
-// small message always, and one of any size while there is room at all.
+// MayQueue reports whether a message of the given cost may join the backlog of a stream. A client that keeps up always gets
+// a small message. Large messages and longer backlogs leave room for its medium ones.
 func (c *Call) MayQueue(cost int64) bool {
-	if !c.limited() || c.backlog.Load()+cost < backlogStepBytes {
+	if !c.limited() {
 		return true
 	}
+	own := c.backlog.Load()
 	b := c.budget
+	if own+cost < backlogStepBytes {
+		return true
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.fitsLocked(c.conn, backlog, 1) && (c.KeepsUp() || c.backlog.Load()+cost <= b.roomLocked(backlog)/backlogShare)
+	room := b.roomLocked(backlog)
+	switch {
+	case own >= backlogStepBytes:
+		return own+cost <= (room-b.ceiling()/8)/backlogShare
+	case cost <= mediumBytesMax && room > 0:
+	case b.fitsLocked(c.conn, backlog, cost+b.ceiling()/8):
+	case b.held[backlog] < b.bytesMax/32: // a message of any size must get through at some time
+	default:
+		b.starveLocked()
+		return false
+	}
+	return true
 }
 
 // Queue changes the backlog of a stream by the cost of messages that its handler holds. The Call itself counts a message
@@ -53,33 +81,113 @@ func (c *Call) Queue(cost int64) {
 		return
 	}
 	now := c.backlog.Add(cost)
-	if now/backlogStepBytes != (now-cost)/backlogStepBytes {
-		c.budget.mu.Lock()
-		defer c.budget.mu.Unlock()
-		c.addLocked(backlog, c.backlog.Load()/backlogStepBytes*backlogStepBytes-c.charged[backlog])
+	if now/backlogStepBytes == (now-cost)/backlogStepBytes {
+		return
+	}
+	b := c.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	c.addLocked(backlog, c.backlog.Load()/backlogStepBytes*backlogStepBytes-c.charged[backlog])
+	if c.charged[backlog] > 0 && c.conn != nil {
+		b.backlogged[c] = struct{}{}
+	} else {
+		delete(b.backlogged, c)
 	}
 }
 
-// sending counts a message of the given size until delivered is called for it.
-func (c *Call) sending(bytes int) {
-	cost := min(c.Cost(bytes, 1), math.MaxInt32)
-	c.mu.Lock()
-	if len(c.unsent) == 0 {
-		c.unsent = c.few[:0]
+// ReadAhead waits until a stream may read from a store at the pace of its client, and counts the bytes that the store
+// sends ahead. Few streams do so at a time. The caller must call done, unless ctx has ended and ReadAhead has failed.
+func (c *Call) ReadAhead(ctx context.Context, bytes int64) (done func(), err error) {
+	if !c.limited() {
+		return func() {}, nil
 	}
-	c.unsent = append(c.unsent, int32(cost))
-	c.mu.Unlock()
-	c.Queue(cost)
+	b := c.budget
+	ticket := b.readers.Enter(c.client(), bytes, 0)
+	for ticket.Queued() {
+		limited, cancel := context.WithTimeout(ctx, tickInterval)
+		err := ticket.Wait(limited)
+		cancel()
+		if err == nil {
+			break
+		}
+		if ctx.Err() != nil {
+			ticket.Release()
+			return nil, ctx.Err()
+		}
+		b.mu.Lock()
+		b.starveLocked()
+		b.mu.Unlock()
+	}
+	c.Queue(bytes)
+	return func() {
+		c.Queue(-bytes)
+		ticket.Release()
+	}, nil
 }
 
-// delivered stops counting the oldest message, which has left the process. It does nothing if no message is counted.
-func (c *Call) delivered() {
+// starveLocked records that a client waits for room that other clients hold.
+func (b *Budget) starveLocked() {
+	b.starvedAt = time.Now()
+	b.scheduleLocked()
+}
+
+// batch is some consecutive messages that the transport has queued.
+type batch struct {
+	last int64 // the number of the last message on its stream
+	cost int64
+}
+
+// sending counts the messages of a batch until the last one is delivered.
+func (c *Call) sending(b batch) {
+	c.Queue(b.cost)
 	c.mu.Lock()
-	var cost int32
+	defer c.mu.Unlock()
+	if !c.sendsNoMore {
+		c.setUnsentLocked(append(c.unsent, b))
+	}
+}
+
+// setUnsentLocked replaces the batches, and updates the counts that can be read without the mutex.
+func (c *Call) setUnsentLocked(unsent []batch) {
+	var awaited int64
+	if len(unsent) > 0 {
+		awaited = unsent[0].last
+	}
+	c.conn.awaiting.Add(int64(min(len(unsent), 1) - min(len(c.unsent), 1)))
+	c.awaited.Store(awaited)
+	c.unsent = unsent
+}
+
+// endSending forgets the batches of a call that has ended.
+func (c *Call) endSending() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sendsNoMore = true
 	if len(c.unsent) > 0 {
-		cost = c.unsent[0]
-		c.unsent = c.unsent[1:]
+		c.setUnsentLocked(nil)
 	}
+}
+
+// delivered records that the messages up to the given number have left the process.
+func (c *Call) delivered(number int64) {
+	awaited := c.awaited.Load()
+	if awaited == 0 || number < awaited {
+		return
+	}
+	c.mu.Lock()
+	var cost int64
+	unsent := c.unsent
+	for ; len(unsent) > 0 && unsent[0].last <= number; unsent = unsent[1:] {
+		cost += unsent[0].cost
+	}
+	c.setUnsentLocked(unsent)
 	c.mu.Unlock()
-	c.Queue(-int64(cost))
+	c.Queue(-cost)
+}
+
+// drain records progress of the client through the messages that the transport has queued.
+func (c *Call) drain(bytes int) {
+	if c.awaited.Load() != 0 {
+		c.drained.Add(int64(bytes))
+	}
 }

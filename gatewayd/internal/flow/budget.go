@@ -41,7 +41,8 @@ const (
 	// fairness is how many times the remaining room of a kind one connection may hold. A lone connection stops at four fifths.
 	fairness = 4
 	// windowBytesMin is the window that HTTP/2 grants before the server's settings, and windowBytesMax is that without a Budget.
-	windowBytesMin, windowBytesMax = 64 << 10, 1 << 20
+	windowBytesMin = 64 << 10
+	windowBytesMax = 1 << 20
 	// lightUploadBytes is how much a connection may upload beside the turns of heavier ones.
 	lightUploadBytes = 256 << 10
 	// socketQueueBytes limits what the kernel queues for a client that does not read. A container pays for that memory too.
@@ -68,18 +69,21 @@ type Budget struct {
 
 	refusedAt atomic.Pointer[time.Time] // of the last refusal
 
-	turns  *admission.Queue
-	queued atomic.Int64 // requests that wait for a turn
+	// turns admit large requests, inflating the decompression of small ones, and readers the callers of ReadAhead.
+	turns, inflating, readers *admission.Queue
+	queued                    atomic.Int64 // requests that wait for a turn
 
 	requests      sync.Map // from the ID of a JSON request to its *Call
 	lastRequestID atomic.Int64
 
-	mu       sync.Mutex
-	held     charges
-	total    int64
-	refusals int64
-	conns    map[*intake]struct{}
-	ticking  bool // a call of tick is scheduled
+	mu         sync.Mutex
+	held       charges
+	total      int64
+	refusals   int64
+	conns      map[*intake]struct{}
+	backlogged map[*Call]struct{}
+	starvedAt  time.Time // see starveLocked
+	ticking    bool      // a call of tick is scheduled
 }
 
 // tenant is a connection's part in a Budget.
@@ -87,25 +91,30 @@ type tenant struct {
 	bytesRead, bytesWritten atomic.Int64
 	// admitted counts the calls that have not ended.
 	admitted atomic.Int64
+	// awaiting counts the calls whose field awaited is not 0.
+	awaiting atomic.Int64
 	// owed counts the calls that wait for the client to send a request or to read a response.
 	owed atomic.Int64
 	// queued counts the requests that wait for a turn.
 	queued atomic.Int64
 
 	// The mutex of the Budget guards the remaining fields.
-	control  *listener.Conn
-	charged  charges
-	reserved [streams + 1]*Call // by their own kind
-	ended    int                // calls
-	stall    stall
+	control   *listener.Conn
+	charged   charges
+	reserved  [streams + 1]*Call // by their own kind
+	ended     int                // calls
+	stall     stall
+	lastEnded int // ended at the last tick
 }
 
 // NewBudget returns a Budget of bytesMax for requests of up to messageBytesMax.
 func NewBudget(bytesMax, messageBytesMax int64, log *slog.Logger) *Budget {
 	return &Budget{
 		bytesMax: bytesMax, messageBytesMax: messageBytesMax, log: log, warning: rate.Sometimes{Interval: warningInterval},
-		turns: admission.New(admission.Limits{Shared: bytesMax / 4, Reserved: bytesMax / 16, Light: lightUploadBytes}),
-		conns: map[*intake]struct{}{},
+		turns:     admission.New(admission.Limits{Shared: bytesMax / 4, Reserved: bytesMax / 16, Light: lightUploadBytes}),
+		inflating: admission.New(admission.Limits{Shared: bytesMax / 16}),
+		readers:   admission.New(admission.Limits{Shared: bytesMax / 4}),
+		conns:     map[*intake]struct{}{}, backlogged: map[*Call]struct{}{},
 	}
 }
 

@@ -6,16 +6,34 @@ import (
 	"time"
 )
 
-// stall follows the progress of a connection from tick to tick.
+// stall follows the progress of a connection or a stream from tick to tick.
 type stall struct {
 	ticks int   // without progress
-	moved int64 // bytes that the connection had moved at its last progress
-	ended int   // calls that had ended by then
+	moved int64 // bytes at the last progress
 }
 
-// shortageLocked returns the bytes that calls or backlogs lack for a quarter of their ceiling.
+// count records one tick, and reports whether the client has kept the gateway waiting for stallTicks.
+func (s *stall) count(waits bool, moved int64) bool {
+	if !waits || moved-s.moved >= progressBytesMin {
+		*s = stall{moved: moved}
+		return false
+	}
+	s.ticks++
+	return s.ticks >= stallTicks
+}
+
+// shortageLocked returns the bytes that calls or backlogs lack for a quarter of their ceiling. It is positive while a
+// client starves.
 func (b *Budget) shortageLocked() int64 {
-	return b.ceiling()/4 - min(b.roomLocked(calls), b.roomLocked(backlog))
+	shortage := b.ceiling()/4 - min(b.roomLocked(calls), b.roomLocked(backlog))
+	if shortage <= 0 && b.starvingLocked() {
+		return 1
+	}
+	return shortage
+}
+
+func (b *Budget) starvingLocked() bool {
+	return !b.starvedAt.IsZero() && time.Since(b.starvedAt) <= 2*tickInterval
 }
 
 // scheduleLocked keeps ticks running while room is short.
@@ -33,12 +51,7 @@ func (b *Budget) tick() {
 	defer b.mu.Unlock()
 	b.ticking = false
 	shortage := b.shortageLocked()
-	var stalled []*intake
-	for c := range b.conns {
-		if c.countStall(shortage > 0) {
-			stalled = append(stalled, c)
-		}
-	}
+	stalled := b.stalledLocked(shortage > 0)
 	slices.SortFunc(stalled, func(x, y *intake) int { return cmp.Compare(y.waitingBytes(), x.waitingBytes()) })
 	for _, c := range stalled {
 		if shortage <= 0 {
@@ -53,21 +66,35 @@ func (b *Budget) tick() {
 				"client", c.RemoteAddr().String(), "held_bytes", held)
 		}()
 	}
+	if !b.starvingLocked() {
+		b.starvedAt = time.Time{} // later calls need no clock
+	}
 	b.scheduleLocked()
+}
+
+// stalledLocked records one tick, and returns the stalled connections. A connection that is otherwise in use, such as that
+// of a proxy, is stalled by one stream only while another client starves.
+func (b *Budget) stalledLocked(short bool) (stalled []*intake) {
+	unread := map[*intake]bool{} // true if a stream of the connection is stalled
+	for c := range b.backlogged {
+		waits := c.awaited.Load() != 0
+		if c.stall.count(short && waits && !c.conn.control.Paused(), c.drained.Load()) {
+			unread[c.conn] = true
+		} else if waits && !unread[c.conn] {
+			unread[c.conn] = false
+		}
+	}
+	for c := range b.conns {
+		stalledStream, hasUnread := unread[c]
+		// The gateway itself delays a connection that is paused or waits for a turn.
+		waits := (hasUnread || c.owed.Load() > 0) && c.ended == c.lastEnded && c.queued.Load() == 0 && !c.control.Paused()
+		c.lastEnded = c.ended
+		if c.stall.count(short && waits, c.bytesRead.Load()+c.bytesWritten.Load()) || (stalledStream && b.starvingLocked()) {
+			stalled = append(stalled, c)
+		}
+	}
+	return stalled
 }
 
 // waitingBytes returns the memory of a connection that a stopped client can make grow.
 func (t *tenant) waitingBytes() int64 { return t.charged[calls] + t.charged[backlog] }
-
-// countStall records one tick, and reports whether the client has kept the gateway waiting for stallTicks. The gateway
-// itself delays a connection that is paused or waits for a turn.
-func (t *tenant) countStall(short bool) bool {
-	waits := (t.owed.Load() > 0 || t.charged[backlog] > 0) && t.queued.Load() == 0 && !t.control.Paused()
-	moved := t.bytesRead.Load() + t.bytesWritten.Load()
-	if !short || !waits || t.ended != t.stall.ended || moved-t.stall.moved >= progressBytesMin {
-		t.stall = stall{moved: moved, ended: t.ended}
-		return false
-	}
-	t.stall.ticks++
-	return t.stall.ticks >= stallTicks
-}

@@ -1,9 +1,15 @@
 package flow
 
 import (
+	"bytes"
 	"log/slog"
+	"net"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
@@ -61,4 +67,59 @@ func TestOneConnectionLeavesRoomToOthers(t *testing.T) {
 	if b.total < 31*mib || begin(&intake{}) != nil {
 		t.Errorf("one connection holds %d MiB, and %d streams were refused", b.total/mib, b.refusals)
 	}
+}
+
+func TestFewStreamsReadAheadAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(64*mib, mib, nil)
+		var readers sync.WaitGroup
+		for range 10 {
+			readers.Go(func() {
+				done, err := (&Call{budget: b}).ReadAhead(t.Context(), 8*mib)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				defer done()
+				time.Sleep(time.Minute)
+			})
+		}
+		synctest.Wait()
+		during := b.Usage().Held
+		readers.Wait()
+		if during != 16*mib || b.Usage().Held != 0 {
+			t.Errorf("the readers hold %d bytes, and %d afterwards", during, b.Usage().Held)
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+// A connection whose streams nothing ends shows both limits: the pacing stops at a few streams, and gives up slowly.
+func TestStreamsOfNetHTTPArePacedDuringAnOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		wire := bytes.NewBufferString(http2.ClientPreface)
+		frames := http2.NewFramer(wire, nil)
+		for id := uint32(1); id < 200; id += 2 {
+			frames.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true})
+		}
+		server, client := net.Pipe()
+		go func() {
+			defer client.Close()
+			client.Write(wire.Bytes())
+		}()
+		u := NewUnfinished(0, mib, true, nil)
+		u.Budget.refusedAt.Store(new(time.Now()))
+		c := &http2Conn{Conn: server, intake: &intake{limit: u}, in: listener.ClientFrames(), excessMax: excessStreamsMin, open: map[uint32]struct{}{}}
+		go func() {
+			for err := error(nil); err == nil; {
+				_, err = c.Read(make([]byte, 3))
+			}
+		}()
+		time.Sleep(excessWaitMax / 2)
+		paced := c.excess()
+		time.Sleep(time.Minute)
+		if paced != excessStreamsMin+1 || c.excess() != 100 {
+			t.Errorf("%d streams were read at first, and %d in the end", paced, c.excess())
+		}
+	})
 }

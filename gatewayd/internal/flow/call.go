@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -16,20 +17,24 @@ import (
 const (
 	// callBytes covers a waiting call with its goroutine, and a request of up to includedRequestBytes. Once the handler has
 	// returned, it covers a response that is too small for Unsent.
-	callBytes, includedRequestBytes = 16 << 10, 1 << 10
+	callBytes            = 16 << 10
+	includedRequestBytes = 1 << 10
 	// streamBytes covers the two goroutines of a watch or keep-alive stream, its first watchers, and a backlog of up to
 	// backlogStepBytes.
-	streamBytes, includedWatcherBytes = 32 << 10, 4 << 10
+	streamBytes          = 32 << 10
+	includedWatcherBytes = 4 << 10
 	// clientBytes covers a lock or an election, which has its own etcd client with a watch and a keep-alive stream.
 	clientBytes = 160 << 10
 	// jsonBytes and relayBytes are added for a call that passes through the HTTP server.
-	jsonBytes, relayBytes = 32 << 10, 64 << 10
+	jsonBytes  = 32 << 10
+	relayBytes = 64 << 10
 	// opBytes covers a decoded operation of a transaction without its key and value.
 	opBytes = 256
 	// snapshotBytes covers what a store sends ahead of the client of a snapshot.
 	snapshotBytes = dial.StreamWindowBytes + 1<<20
 	// reservedBytesMax is the size up to which a call may use the reserve, and reservedRequestBytesMax that of its request.
-	reservedBytesMax, reservedRequestBytesMax = 128 << 10, 16 << 10
+	reservedBytesMax        = 128 << 10
+	reservedRequestBytesMax = 16 << 10
 )
 
 // method describes how the calls of a method use memory.
@@ -38,6 +43,8 @@ type method struct {
 	bytes int64
 	// manyRequests is true for a stream on which the client may send at any time, or never.
 	manyRequests bool
+	// election is true if the responses come from an etcd client of the gateway.
+	election bool
 	// essential is true if the call may use the reserve.
 	essential bool
 }
@@ -51,7 +58,7 @@ func methodOf(name string) method {
 		return method{kind: streams, bytes: streamBytes, manyRequests: true, essential: true}
 	case "/v3lockpb.Lock/Lock", "/v3/lock/lock",
 		"/v3electionpb.Election/Campaign", "/v3/election/campaign", "/v3electionpb.Election/Observe", "/v3/election/observe":
-		return method{kind: streams, bytes: clientBytes}
+		return method{kind: streams, bytes: clientBytes, election: true}
 	case pb.Maintenance_Snapshot_FullMethodName, "/v3/maintenance/snapshot":
 		return method{kind: calls, bytes: snapshotBytes}
 	case "/grpc.health.v1.Health/Watch":
@@ -63,25 +70,28 @@ func methodOf(name string) method {
 // Call is the part of one gRPC call or JSON request in a Budget. It is safe for concurrent use. A nil Call, and one without
 // a Budget, has no limit.
 type Call struct {
-	// The first fields are those that every message of a stream uses, so that they share a cache line.
-	budget *Budget
-	// requestID is 0 unless the call is a JSON request.
-	requestID int64
-	backlog   atomic.Int64
-	mu        sync.Mutex // guards the next three fields
-	unsent    []int32    // the cost of each message that the transport has queued
-	few       [2]int32   // room for unsent while the client keeps up
-	turn      *turn
+	budget  *Budget
+	backlog atomic.Int64
+	awaited atomic.Int64 // the last message of the first batch in unsent, or 0
+	drained atomic.Int64 // bytes that have left while unsent was not empty
 
-	conn       *intake // nil for a call of the gateway to itself
-	method     method
+	conn   *intake // nil for a call of the gateway to itself
+	method method
+	// requestID is 0 unless the call is a JSON request.
+	requestID  int64
 	unfinished atomic.Int64 // in the count of Unfinished
 	owed       atomic.Bool  // in tenant.owed
+
+	mu          sync.Mutex
+	unsent      []batch
+	sendsNoMore bool
+	turn        *turn
 
 	// The mutex of the Budget guards the remaining fields.
 	charged         charges
 	requestBytes    int64 // the part of charged that is for the request
 	watcherBytes    int64
+	stall           stall
 	admitted, ended bool
 }
 
@@ -99,6 +109,16 @@ func CallOf(ctx context.Context) *Call {
 }
 
 func (c *Call) limited() bool { return c != nil && c.budget != nil }
+
+// client names the connection for a queue. All calls of the gateway to itself have the same name.
+func (c *Call) client() admission.Client {
+	if c.conn == nil {
+		return admission.Client{}
+	}
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	return admission.Client{Connection: c.conn.control.Address()}
+}
 
 // begin admits the call of the connection control. extra is its memory beyond that of its method.
 func (c *Call) begin(control *listener.Conn, extra int64) error {
@@ -119,7 +139,8 @@ func (c *Call) begin(control *listener.Conn, extra int64) error {
 
 // takeLocked adds to the memory of a call, or returns etcd's "too many requests".
 func (c *Call) takeLocked(bytes int64) error {
-	b, k := c.budget, c.method.kind
+	b := c.budget
+	k := c.method.kind
 	switch {
 	case c.ended:
 	case b.fitsLocked(c.conn, k, bytes):
@@ -218,6 +239,7 @@ func (c *Call) end() {
 		return
 	}
 	c.endTurn()
+	c.endSending()
 	c.owe(false)
 	c.budget.mu.Lock()
 	defer c.budget.mu.Unlock()
@@ -225,6 +247,7 @@ func (c *Call) end() {
 		c.addLocked(kind(k), -bytes)
 	}
 	c.ended = true
+	delete(c.budget.backlogged, c)
 	if c.admitted {
 		c.admitted = false
 		c.conn.admitted.Add(-1)

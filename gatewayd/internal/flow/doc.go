@@ -26,6 +26,7 @@
 //	a stream, with --max-concurrent-streams   the client                  none
 //	an HTTP/1 header                          server.newAPIServer         5 min; 30 s on other HTTP listeners
 //	a turn, for a request above the window    Call.awaitRequest           5 min
+//	the next stream of net/http's HTTP/2      http2Conn.awaitExcess       1 s without progress, after a refusal
 //	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
 //	a body, on other HTTP listeners           server.withBodyDeadline     30 s
 //	a connection that admission has paused    listener.Conn.Pause         that of the request that paused it
@@ -66,6 +67,7 @@
 //	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
 //	a new watcher, for the first revision     rpc.Edge.FirstRevision      none with a leader; else 3 election timeouts
 //	a watcher, for room for its events        watch.Hub.feedStarved       none; the Budget closes stalled connections
+//	a revision that does not fit in memory    Call.ReadAhead              none; the Budget closes stalled connections
 //	a resumed watcher, for its note           watch                       5 s
 //	a keep-alive, for the primary lessor      lease.Renewer               the request timeout
 //	a physical compaction                     kv.Server                   none

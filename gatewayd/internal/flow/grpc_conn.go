@@ -52,17 +52,24 @@ type grpcConn struct {
 	endedHeaders bool      // the last HEADERS frame has ended its stream
 	refused      *grpcCall // by the last frame
 
-	mu     sync.Mutex
-	out    listener.Frames
-	calls  map[uint32]*grpcCall // by the ID of their open stream
-	closed bool
+	mu       sync.Mutex
+	out      listener.Frames
+	calls    map[uint32]*grpcCall // by the ID of their open stream
+	outgoing map[uint32]outgoing  // for the streaming calls among them, with a Budget
+	closed   bool
+}
+
+// outgoing counts the messages that have left on a stream.
+type outgoing struct {
+	messages
+	sent int64
 }
 
 // grpcCall is a Call on a grpcConn. It ends when its stream is closed and its handler does not run.
 type grpcCall struct {
-	out messages // the mutex of wire guards it
 	Call
 	wire *grpcConn
+	id   uint32
 	done <-chan struct{} // of the call's context
 
 	// The mutex of wire guards the remaining fields.
@@ -128,7 +135,7 @@ func BeginCall(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if !ok {
 		return ctx, nil
 	}
-	c := &grpcCall{wire: wire, done: ctx.Done(), header: headerBytes(info.Header)}
+	c := &grpcCall{wire: wire, id: wire.in.Header.StreamID, done: ctx.Done(), header: headerBytes(info.Header)}
 	c.budget = wire.intake.limit.Budget
 	c.conn = wire.intake
 	c.method = methodOf(info.FullMethodName)
@@ -145,9 +152,23 @@ func BeginCall(ctx context.Context, info *tap.Info) (context.Context, error) {
 	if wire.calls == nil {
 		wire.calls = map[uint32]*grpcCall{}
 	}
-	wire.calls[wire.in.Header.StreamID] = c
+	wire.calls[c.id] = c
 	c.countLocked()
 	return context.WithValue(ctx, callKey{}, c), nil
+}
+
+// followMessages makes the connection count the messages that the call sends.
+func (c *grpcCall) followMessages() {
+	w := c.wire
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !c.limited() || c.closed {
+		return
+	}
+	if w.outgoing == nil {
+		w.outgoing = map[uint32]outgoing{}
+	}
+	w.outgoing[c.id] = outgoing{}
 }
 
 // NetConn implements the contract of listener.Find.
@@ -179,15 +200,21 @@ func (w *grpcConn) onRead(piece []byte, last bool) {
 	switch {
 	case c == nil:
 	case h.Type == http2.FrameRSTStream:
-		w.closeLocked(h.StreamID, c)
+		w.closeLocked(h.StreamID)
 	default:
 		c.buffered += int64(len(piece))
 		c.complete += c.in.follow(piece)
 		c.countLocked()
-		if !c.announced && (c.buffered >= prefixBytes || (last && h.Flags.Has(http2.FlagDataEndStream))) {
+		if !c.announced && ((c.buffered >= prefixBytes && !c.inflates()) || (last && h.Flags.Has(http2.FlagDataEndStream))) {
 			c.announceLocked()
 		}
 	}
+}
+
+// inflates reports whether the request is compressed and fits in the window. It arrives completely before it takes a turn,
+// so that turn is short. The caller holds the mutex of wire.
+func (c *grpcCall) inflates() bool {
+	return c.in.prefix[0] != 0 && prefixBytes+c.in.size() < c.budget.WindowBytes()
 }
 
 // announceLocked counts the part of a request that arrives without a turn, and wakes the handler.
@@ -229,16 +256,23 @@ func (w *grpcConn) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
+// onWriteLocked ends calls, and counts the messages of streams. It reads a Call only while some stream of the connection
+// awaits a delivery, because a cache miss for each event would cost 2 % of the CPU.
 func (w *grpcConn) onWriteLocked(piece []byte, _ bool) {
 	h := &w.out.Header
-	c := w.calls[h.StreamID]
-	switch {
-	case c == nil:
-	case endsStream(h):
-		w.closeLocked(h.StreamID, c)
-	case h.Type == http2.FrameData && c.limited():
-		for range c.out.follow(piece) {
-			c.delivered()
+	if endsStream(h) {
+		w.closeLocked(h.StreamID)
+	} else if h.Type == http2.FrameData && len(w.outgoing) > 0 {
+		o, ok := w.outgoing[h.StreamID]
+		if !ok {
+			return
+		}
+		o.sent += o.follow(piece)
+		w.outgoing[h.StreamID] = o
+		if w.intake.awaiting.Load() > 0 {
+			c := w.calls[h.StreamID]
+			c.drain(len(piece))
+			c.delivered(o.sent)
 		}
 	}
 }
@@ -249,8 +283,13 @@ func endsStream(h *http2.FrameHeader) bool {
 }
 
 // closeLocked records the end of a stream.
-func (w *grpcConn) closeLocked(id uint32, c *grpcCall) {
+func (w *grpcConn) closeLocked(id uint32) {
+	c := w.calls[id]
+	if c == nil {
+		return
+	}
 	delete(w.calls, id)
+	delete(w.outgoing, id)
 	c.closed = true
 	if !c.running {
 		c.end()
@@ -261,8 +300,8 @@ func (w *grpcConn) closeLocked(id uint32, c *grpcCall) {
 func (w *grpcConn) Close() error {
 	w.mu.Lock()
 	w.closed = true
-	for id, c := range w.calls {
-		w.closeLocked(id, c)
+	for id := range w.calls {
+		w.closeLocked(id)
 	}
 	w.mu.Unlock()
 	return w.Conn.Close()

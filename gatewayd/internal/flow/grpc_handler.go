@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // Counted returns a service whose unary calls wait for their turn before they receive a large request. An interceptor
@@ -21,7 +22,8 @@ func Counted(service *grpc.ServiceDesc) *grpc.ServiceDesc {
 	counted.Methods = slices.Clone(service.Methods)
 	for i, m := range service.Methods {
 		counted.Methods[i].Handler = func(srv any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-			if c, ok := ctx.Value(callKey{}).(*grpcCall); ok {
+			c, ok := ctx.Value(callKey{}).(*grpcCall)
+			if ok {
 				defer c.leave()
 				err := c.enter(ctx)
 				if err != nil {
@@ -47,17 +49,22 @@ func (c *grpcCall) enter(ctx context.Context) error {
 		}
 		c.wire.mu.Lock()
 	}
-	closed, expected, err := c.closed, c.expected, c.err
+	closed := c.closed
+	expected := c.expected
+	inflates := c.inflates()
+	err := c.err
 	c.wire.mu.Unlock()
 	switch {
 	case closed:
 		return status.Error(codes.Canceled, context.Canceled.Error()) // no client receives it
 	case ctx.Err() != nil:
 		return status.FromContextError(ctx.Err()).Err()
-	case err == nil && expected > c.budget.WindowBytes():
-		return c.awaitRequest(ctx, expected)
+	case err != nil || expected <= c.budget.WindowBytes():
+		return err
+	case inflates:
+		return c.awaitRequest(ctx, c.budget.inflating, expected)
 	}
-	return err
+	return c.awaitRequest(ctx, c.budget.turns, expected)
 }
 
 // leave ends the handler. The call then waits for its client to read the rest.
@@ -75,10 +82,12 @@ func (c *grpcCall) leave() {
 
 // Received counts the decoded request m of the unary call ctx, or refuses the call. b may be nil.
 func (b *Budget) Received(ctx context.Context, m any) error {
-	if c, ok := ctx.Value(callKey{}).(*grpcCall); ok {
+	c, ok := ctx.Value(callKey{}).(*grpcCall)
+	if ok {
 		return c.receive(m)
 	}
-	if request := b.requestOf(ctx); request != nil {
+	request := b.requestOf(ctx)
+	if request != nil {
 		return request.decoded(2 * memoryOf(m)) // the HTTP handler holds a copy
 	}
 	return nil
@@ -133,9 +142,10 @@ func (b *Budget) ServeStream(stream grpc.ServerStream, serve func(grpc.ServerStr
 		if err != nil {
 			return err
 		}
-		return serve(&countedStream{ServerStream: stream, ctx: ctx, call: &c.Call, wire: c})
+		c.followMessages()
+		return serve(&countedStream{ServerStream: stream, ctx: ctx, call: &c.Call, wire: c, copies: c.Copies()})
 	case request != nil:
-		return serve(&countedStream{ServerStream: stream, ctx: context.WithValue(ctx, callKey{}, request), call: request})
+		return serve(&countedStream{ServerStream: stream, ctx: context.WithValue(ctx, callKey{}, request), call: request, copies: request.Copies()})
 	case b != nil:
 		own := &Call{budget: b}
 		defer own.end()
@@ -147,9 +157,11 @@ func (b *Budget) ServeStream(stream grpc.ServerStream, serve func(grpc.ServerStr
 // countedStream reports its messages to a Call.
 type countedStream struct {
 	grpc.ServerStream
-	ctx  context.Context
-	call *Call     // nil for a stream of a lock, an election or the console, because nothing reports its deliveries
-	wire *grpcCall // nil for a stream of the gateway to itself
+	ctx    context.Context
+	call   *Call     // nil for a stream of a lock, an election or the console, because nothing reports its deliveries
+	wire   *grpcCall // nil for a stream of the gateway to itself
+	copies Copies
+	next   batch // the messages that are not counted yet
 }
 
 func (s *countedStream) Context() context.Context { return s.ctx }
@@ -166,9 +178,18 @@ func (s *countedStream) RecvMsg(m any) error {
 	return err
 }
 
+// SendMsg counts small messages in batches, which costs less. An election ends if its message has no room, because it cannot
+// read the message again later as a watcher does.
 func (s *countedStream) SendMsg(m any) error {
-	if s.call.limited() {
-		s.call.sending(sizeOf(m))
+	cost := s.copies.Cost(sizeOf(m), 1)
+	s.next.last++
+	s.next.cost += cost
+	if s.next.cost >= backlogStepBytes && s.call.limited() {
+		if s.call.method.election && cost > mediumBytesMax && !s.call.MayQueue(cost) {
+			return errs.ErrRequestTooManyRequests
+		}
+		s.call.sending(s.next)
+		s.next.cost = 0
 	}
 	return s.ServerStream.SendMsg(m)
 }
@@ -180,8 +201,8 @@ func sizeOf(m any) int {
 		if m.Receipt == nil {
 			return int(m.Len())
 		}
-	case codec.Encoded:
-		return m.Buffers().Len()
+	case interface{ Len() int }:
+		return m.Len()
 	case proto.Message:
 		return proto.Size(m)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"google.golang.org/grpc/metadata"
@@ -45,7 +46,7 @@ func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) er
 			return c.awaitText(ctx, b.messageBytesMax)
 		}}
 	}
-	next(&jsonWriter{w, c}, r)
+	next(&jsonWriter{ResponseWriter: w, call: c}, r)
 	return nil
 }
 
@@ -73,14 +74,15 @@ func (b *unsizedBody) Read(p []byte) (int, error) {
 
 // beginJSON admits a request. A large one waits for its turn before it takes the memory of its gRPC call.
 func (c *Call) beginJSON(r *http.Request, control *listener.Conn) error {
-	extra, text := headerBytes(r.Header), jsonRequestFactor*max(r.ContentLength, 0)
-	large := text > c.budget.WindowBytes() && !c.method.manyRequests
+	extra := headerBytes(r.Header)
+	text := jsonRequestFactor * max(r.ContentLength, 0)
+	large := text > c.budget.WindowBytes()
 	if !large || c.method.kind != calls {
 		extra += jsonBytes
 	}
 	err := c.begin(control, extra)
 	switch {
-	case err != nil:
+	case err != nil || c.method.manyRequests:
 		return err
 	case large:
 		return c.awaitText(r.Context(), r.ContentLength)
@@ -95,25 +97,36 @@ func (c *Call) awaitText(ctx context.Context, length int64) error {
 	if err != nil {
 		return err
 	}
-	return c.awaitRequest(ctx, jsonBytes+jsonRequestFactor*min(length, 2*c.budget.messageBytesMax)) // a longer text is discarded
+	return c.awaitRequest(ctx, c.budget.turns, jsonBytes+jsonRequestFactor*min(length, 2*c.budget.messageBytesMax)) // a longer text is discarded
 }
 
 // jsonWriter reports to a Call what its client has read. grpc-gateway flushes after each message of a stream.
 type jsonWriter struct {
 	http.ResponseWriter
 	call *Call
+	sent int64 // messages
 }
 
-func (w *jsonWriter) Write(b []byte) (int, error) {
+// Write sends b in pieces, so that a slow client shows progress.
+func (w *jsonWriter) Write(b []byte) (written int, err error) {
 	w.call.endTurn()
 	w.call.owe(true)
 	defer w.call.owe(false)
-	return w.ResponseWriter.Write(b)
+	for piece := range slices.Chunk(b, writeBytesMax) {
+		n, err := w.ResponseWriter.Write(piece)
+		w.call.drain(n)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // FlushError ends one message of a stream. http.ResponseController calls it.
 func (w *jsonWriter) FlushError() error {
-	defer w.call.delivered()
+	w.sent++
+	defer w.call.delivered(w.sent)
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 

@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
-	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
@@ -18,6 +17,7 @@ const turnDelayMax = 5 * time.Minute
 // cannot pile up behind a slow cluster. Before its turn, flow control keeps the rest of the request at the client.
 type turn struct {
 	ticket *admission.Ticket
+	queue  *admission.Queue
 	bytes  int64
 	timer  *time.Timer // runs checkTurn
 	read   int64       // the connection's bytesRead at the last check
@@ -25,9 +25,9 @@ type turn struct {
 
 // awaitRequest waits until a request that will take the given memory may arrive, or refuses it. The caller has counted
 // the part of the request that arrives without a turn.
-func (c *Call) awaitRequest(ctx context.Context, bytes int64) error {
+func (c *Call) awaitRequest(ctx context.Context, queue *admission.Queue, bytes int64) error {
 	b := c.budget
-	ticket := b.turns.Enter(admission.Client{Connection: listener.ClientAddress(ctx)}, bytes, 0)
+	ticket := queue.Enter(c.client(), bytes, 0)
 	if ticket.Queued() {
 		err := c.awaitTicket(ctx, ticket)
 		if err != nil {
@@ -37,7 +37,7 @@ func (c *Call) awaitRequest(ctx context.Context, bytes int64) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.turn = &turn{ticket: ticket, bytes: bytes, timer: time.AfterFunc(tickInterval, c.checkTurn), read: c.conn.bytesRead.Load()}
+	c.turn = &turn{ticket: ticket, queue: queue, bytes: bytes, timer: time.AfterFunc(tickInterval, c.checkTurn), read: c.conn.bytesRead.Load()}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.addLocked(uploads, bytes)
@@ -61,32 +61,46 @@ func (c *Call) awaitTicket(ctx context.Context, ticket *admission.Ticket) error 
 	return errs.ErrRequestTooManyRequests
 }
 
-// decoded counts the true memory of a complete request. The request gives up its turn if it may wait for ever, or if it
-// is far smaller than its compressed or unknown size has allowed for.
+// decoded counts the true memory of a complete request. The request gives up its turn if it may wait for ever, if it
+// has only needed to be decompressed, or if it is far smaller than its compressed or unknown size has allowed for.
 func (c *Call) decoded(bytes int64) error {
 	c.owe(false)
 	c.mu.Lock()
-	if c.turn != nil && (c.method.kind != calls || 4*bytes < c.turn.bytes) {
+	if c.turn != nil && (c.method.kind != calls || c.turn.queue == c.budget.inflating || 4*bytes < c.turn.bytes) {
 		c.endTurnLocked(0)
 	}
 	c.mu.Unlock()
 	return c.growRequest(bytes)
 }
 
-// checkTurn ends the turn of a client that hardly sends while others wait. The request may still arrive. Unfinished
-// limits it until then, and growRequest afterwards.
+// checkTurn lets the requests that wait pass one that arrives slowly. If the calls have room for all of it, the request
+// moves there. Otherwise it keeps its turn, unless its client hardly sends. Unfinished then limits it until it is complete,
+// and growRequest afterwards.
 func (c *Call) checkTurn() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t, read := c.turn, c.conn.bytesRead.Load()
+	t := c.turn
+	if t == nil || !c.owed.Load() {
+		return
+	}
+	read := c.conn.bytesRead.Load()
+	hinders := c.budget.queued.Load() > 0 && c.conn.reading.Load()
 	switch {
-	case t == nil || !c.owed.Load():
-	case read-t.read >= progressBytesMin || c.budget.queued.Load() == 0 || !c.conn.reading.Load():
+	case hinders && read-t.read < progressBytesMin:
+		c.endTurnLocked(c.unfinished.Load())
+	case hinders && c.budget.hasSpare(t.bytes):
+		c.endTurnLocked(t.bytes)
+	default:
 		t.read = read
 		t.timer.Reset(tickInterval)
-	default:
-		c.endTurnLocked(c.unfinished.Load())
 	}
+}
+
+// hasSpare reports whether the calls have room for further bytes without becoming short.
+func (b *Budget) hasSpare(bytes int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.roomLocked(calls)-bytes >= b.ceiling()/4
 }
 
 // endTurn ends the call's turn, if it has one.

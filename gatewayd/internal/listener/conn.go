@@ -19,7 +19,7 @@ type Conn struct {
 
 	mu      sync.Mutex
 	pauses  int
-	resumed chan struct{} // nil unless reading is paused
+	resumed atomic.Pointer[chan struct{}] // nil unless reading is paused; mu guards its changes
 }
 
 // ConnOf returns the connection of a gRPC call or an HTTP request. It returns nil for a call of the gateway to itself,
@@ -70,36 +70,28 @@ func (c *Conn) Pause() (resume func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pauses++; c.pauses == 1 {
-		c.resumed = make(chan struct{})
+		c.resumed.Store(new(make(chan struct{})))
 	}
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.pauses--; c.pauses == 0 {
-			close(c.resumed)
-			c.resumed = nil
+			close(*c.resumed.Swap(nil))
 		}
 	}
 }
 
 // Paused reports whether reading is paused. A nil Conn is never paused.
 func (c *Conn) Paused() bool {
-	if c == nil {
-		return false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.pauses > 0
+	return c != nil && c.resumed.Load() != nil
 }
 
 // Read implements net.Conn. It waits while the connection is paused.
 func (c *client) Read(b []byte) (int, error) {
-	c.control.mu.Lock()
-	resumed := c.control.resumed
-	c.control.mu.Unlock()
+	resumed := c.control.resumed.Load()
 	if resumed != nil {
 		select {
-		case <-resumed:
+		case <-*resumed:
 		case <-c.ctx.Done():
 		}
 	}

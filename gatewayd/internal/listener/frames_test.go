@@ -21,7 +21,8 @@ func TestFramesAreFollowedInPiecesOfAnySize(t *testing.T) {
 		t.Fatal(err)
 	}
 	for size := 1; size <= wire.Len(); size++ {
-		f, got := ClientFrames(), ""
+		f := ClientFrames()
+		got := ""
 		for b := range slices.Chunk(wire.Bytes(), size) {
 			f.Follow(b, func(piece []byte, last bool) {
 				if f.Header.Type != http2.FrameData {

@@ -86,7 +86,8 @@ func (c stoppedClient) Send(*v3electionpb.LeaderResponse) error {
 
 func TestStoppedObserverReceivesNoEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client, events := stoppedClient{read: make(chan struct{})}, &countingStream{}
+		client := stoppedClient{read: make(chan struct{})}
+		events := &countingStream{}
 		o := observer{client, make(chan struct{}, 1)}
 		go o.Send(nil)
 		synctest.Wait()

@@ -20,6 +20,7 @@ import (
 type load struct {
 	sync.WaitGroup
 	succeeded, refused, failed atomic.Int64
+	failure                    atomic.Pointer[error] // the last one
 }
 
 func (l *load) start(calls int, call func() error) {
@@ -32,6 +33,7 @@ func (l *load) start(calls int, call func() error) {
 				l.refused.Add(1)
 			default:
 				l.failed.Add(1)
+				l.failure.Store(&err)
 			}
 		})
 	}
@@ -88,7 +90,8 @@ func TestLargeRequestsTakeTurns(t *testing.T) {
 
 func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 	ops := slices.Repeat([]*pb.RequestOp{{}}, 4000)
-	medium, large := randomValue(20<<10), randomValue(200<<10)
+	medium := randomValue(20 << 10)
+	large := randomValue(200 << 10)
 	for name, c := range map[string]struct {
 		calls, servedMax int64
 		call             func(*client) error
@@ -113,8 +116,11 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 				serving := g.serving.Load()
 				close(g.release)
 				l.Wait()
-				if serving == 0 || serving > c.servedMax || l.refused.Load() == 0 || l.failed.Load() > 0 {
-					t.Errorf("%d calls were served at once, %d were refused, and %d failed", serving, l.refused.Load(), l.failed.Load())
+				if serving == 0 || serving > c.servedMax || l.refused.Load() == 0 {
+					t.Errorf("%d calls were served at once, and %d were refused", serving, l.refused.Load())
+				}
+				if l.failed.Load() > 0 {
+					t.Errorf("%d calls failed: %v", l.failed.Load(), *l.failure.Load())
 				}
 			})
 		})
@@ -184,6 +190,63 @@ func TestStalledWatchersGiveWayToOneThatReads(t *testing.T) {
 		time.Sleep(time.Minute)
 		if !slices.ContainsFunc(stalled, func(read func(int64) error) bool { return read(4) != nil }) {
 			t.Error("no stalled client was disconnected")
+		}
+	})
+}
+
+// TestStalledStreamsOfBusyClientsGiveWay has clients that use their connections, but never read their watch streams.
+func TestStalledStreamsOfBusyClientsGiveWay(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		g.skipRelay()
+		for range 12 {
+			c := g.client()
+			c.follow(1)
+			go func() {
+				for t.Context().Err() == nil {
+					_ = c.put("now", nil) // it fails when the gateway closes the connection
+					time.Sleep(300 * time.Millisecond)
+				}
+			}()
+		}
+		g.write(2, mib/4*3)
+		time.Sleep(time.Second)
+		readUpTo := g.client().follow(3)
+		g.write(1, 10<<10)
+		began := time.Now()
+		g.must(readUpTo(3))
+		if !g.path.json && time.Since(began) > 0 { // one message in JSON exceeds this small budget
+			t.Errorf("a medium event has waited %v", time.Since(began))
+		}
+		g.write(1, mib/4*3)
+		timeout := time.AfterFunc(2*time.Minute, func() { panic("the large event does not arrive") })
+		defer timeout.Stop()
+		g.must(readUpTo(4))
+	})
+}
+
+func TestSlowUploadsLetOthersPass(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		if g.path.json {
+			t.Skip("this budget has no spare room for uploads in JSON")
+		}
+		close(g.release)
+		var slow load
+		for range 4 {
+			c := g.client()
+			c.slow.Store(true)
+			slow.start(1, func() error { return c.put("k", randomValue(mib/2)) })
+		}
+		time.Sleep(2 * time.Second)
+		for size, waitMax := range map[int]time.Duration{2 << 10: 0, 300 << 10: 2 * time.Second} {
+			began := time.Now()
+			g.must(g.client().put("k", randomValue(size)))
+			if time.Since(began) > waitMax {
+				t.Errorf("a put of %d bytes has waited %v", size, time.Since(began))
+			}
+		}
+		slow.Wait()
+		if slow.succeeded.Load() != 4 {
+			t.Errorf("%d slow uploads have succeeded", slow.succeeded.Load())
 		}
 	})
 }

@@ -106,7 +106,8 @@ func (noMembers) View() cluster.View       { return cluster.View{} }
 func (noMembers) Changed() <-chan struct{} { return nil }
 
 func (g *budgeted) start() {
-	log, c := slog.New(slog.DiscardHandler), testConfig()
+	log := slog.New(slog.DiscardHandler)
+	c := testConfig()
 	c.Edge = rpc.New(rpc.Config{Directory: noMembers{}, Metrics: rpc.NewMetrics(nil, false)})
 	g.budget = flow.NewBudget(budgetBytes, int64(c.MessageBytesMax), log)
 	e := &endpoint{Listener: numbered{socketLike{g.listener}, &g.ports}, secure: g.path.protocols != nil, plain: true, grpc: true, routes: apiRoutes}
@@ -162,7 +163,7 @@ func (g *budgeted) serve(ctx context.Context, waits bool) (*codec.Response, erro
 	return &codec.Response{}, nil
 }
 
-// write adds revisions with one value each.
+// write adds revisions with one value of the key "k" each.
 func (g *budgeted) write(revisions, valueBytes int) {
 	for range revisions {
 		g.mu.Lock()
@@ -207,10 +208,11 @@ type addressed struct {
 
 func (c addressed) RemoteAddr() net.Addr { return c.addr }
 
-// stopping is a connection whose client stops sending after some bytes.
+// stopping is a connection whose client stops sending after some bytes, or sends only 100 KiB per second.
 type stopping struct {
 	net.Conn
 	left *atomic.Int64
+	slow *atomic.Bool
 	done <-chan struct{}
 }
 
@@ -218,6 +220,9 @@ func (c stopping) Write(b []byte) (int, error) {
 	if c.left.Add(-int64(len(b))) < 0 {
 		<-c.done
 		return 0, net.ErrClosed
+	}
+	if c.slow.Load() {
+		time.Sleep(time.Duration(len(b)) * time.Second / (100 << 10))
 	}
 	return c.Conn.Write(b)
 }
@@ -229,6 +234,7 @@ type client struct {
 	http *http.Client
 	// sendable is the number of bytes after which the client stops.
 	sendable atomic.Int64
+	slow     atomic.Bool
 }
 
 func (g *budgeted) client() *client {
@@ -243,7 +249,7 @@ func (g *budgeted) client() *client {
 		if g.path.protocols != nil {
 			conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: g.path.protocols})
 		}
-		return stopping{conn, &c.sendable, g.t.Context().Done()}, nil
+		return stopping{conn, &c.sendable, &c.slow, g.t.Context().Done()}, nil
 	}
 	if g.path.json {
 		protocols := new(http.Protocols)

@@ -43,13 +43,11 @@ func (s *Server) Route(api, metrics, console http.Handler) {
 
 // newAPIServer returns the HTTP server of a client listener. It has etcd's timeouts.
 //
-// With a budget, an HTTP/2 connection has no window of its own. net/http reopens that window only when a handler reads, so
-// the requests that wait for a turn would stop those that have one. The budget counts the window of each request.
+// With a budget, the window of an HTTP/2 connection covers all requests that the budget admits. net/http reopens that window
+// only when a handler reads, so the requests that wait for a turn would otherwise stop those that have one. The window stays
+// far below the maximum, because net/http can credit the bytes of a refused stream twice, and panics beyond that maximum.
 func newAPIServer(h http.Handler, c Config) *http.Server {
-	window := connectionWindowBytes
-	if c.budget != nil {
-		window = math.MaxInt32
-	}
+	window := int(min(max(c.budget.Usage().Limit, connectionWindowBytes), math.MaxInt32/2))
 	return &http.Server{
 		Handler: h, ReadHeaderTimeout: apiHeaderMax, ConnContext: listener.WithClientAddress, ErrorLog: log.New(io.Discard, "", 0),
 		HTTP2: &http.HTTP2Config{

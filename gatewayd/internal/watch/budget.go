@@ -3,6 +3,8 @@ package watch
 const (
 	// catchUpBytesMin is the size to which a short budget can lower catchUpBytesMax.
 	catchUpBytesMin = 16 << 10
+	// uncheckedBytesMax is the cost of the responses that a stream gets before the hub asks the budget again.
+	uncheckedBytesMax = 4 << 10
 	// behindMin is the number of watchers that responseBytes always leaves room for.
 	behindMin = 16
 )
@@ -21,8 +23,10 @@ func (h *Hub) feedStarved() {
 		return
 	}
 	room := h.deps.Budget.BacklogRoom()
+	first := true
 	for s, cost := range h.starved {
-		if room > 0 && !s.paused && s.call.MayQueue(cost) {
+		if !s.paused && s.call.MayQueue(cost) && (room > 0 || first) {
+			first = false
 			room -= cost
 			h.onDrained(s)
 		}

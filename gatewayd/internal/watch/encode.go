@@ -33,6 +33,9 @@ type Message struct {
 // Buffers is the encoded response. It must not be changed.
 func (m *Message) Buffers() mem.BufferSlice { return m.buffers }
 
+// Len returns the size of the encoded response.
+func (m *Message) Len() int { return m.bytes }
+
 // newMessage puts a response together: an encoded header, the watch id, and
 // encoded events.
 func newMessage(header, id mem.Buffer, fragment bool, events []mem.Buffer) *Message {

@@ -6,10 +6,14 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 )
 
+// uncountedBytesMax is the cost of the few small responses that the memory of a stream includes.
+const uncountedBytesMax = 2 << 10
+
 // outbox is what waits for one client's stream: responses in order, bounded in
 // bytes. The hub puts in and never waits; the stream's goroutine takes out.
 type outbox struct {
 	bytesMax int
+	copies   flow.Copies
 	call     *flow.Call // counts the responses against the budget
 
 	mu struct {
@@ -18,8 +22,9 @@ type outbox struct {
 		room   sync.Cond // the receiver waits for room
 
 		waiting []response
-		bytes   int // waiting, or taken and not yet sent
-		events  int // the same; also those put in after the end
+		bytes   int   // waiting, or taken and not yet sent
+		cost    int64 // the memory of these responses
+		events  int   // the same; also those put in after the end
 		// refused is the size of a response that did not fit; the hub is to be
 		// told when it would. 0: none was refused since.
 		refused int
@@ -30,7 +35,7 @@ type outbox struct {
 }
 
 func newOutbox(bytesMax int, call *flow.Call) *outbox {
-	o := &outbox{bytesMax: bytesMax, call: call}
+	o := &outbox{bytesMax: bytesMax, call: call, copies: call.Copies()}
 	o.mu.filled.L = &o.mu
 	o.mu.room.L = &o.mu
 	return o
@@ -91,12 +96,21 @@ func (o *outbox) putLocked(r response) (wake bool) {
 	}
 	o.mu.waiting = append(o.mu.waiting, r)
 	o.mu.bytes += r.bytes
-	o.call.Queue(o.call.Cost(r.bytes, 1))
+	o.countLocked(o.copies.Cost(r.bytes, 1))
 	if o.mu.woken {
 		return false
 	}
 	o.mu.woken = true
 	return true
+}
+
+// countLocked changes the cost of the responses. The budget learns only of a cost above uncountedBytesMax.
+func (o *outbox) countLocked(change int64) {
+	before := max(o.mu.cost, uncountedBytesMax)
+	o.mu.cost += change
+	if after := max(o.mu.cost, uncountedBytesMax); after != before {
+		o.call.Queue(after - before)
+	}
 }
 
 // wake lets take return what was put in.
@@ -126,7 +140,7 @@ func (o *outbox) sent(r response) (drained, ended bool) {
 	defer o.mu.Unlock()
 	full := o.mu.bytes >= o.bytesMax
 	o.mu.bytes -= r.bytes
-	o.call.Queue(-o.call.Cost(r.bytes, 1+r.absorbed))
+	o.countLocked(-o.copies.Cost(r.bytes, 1+r.absorbed))
 	o.mu.events -= r.events
 	if full && o.mu.bytes < o.bytesMax {
 		o.mu.room.Broadcast()

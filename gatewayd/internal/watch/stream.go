@@ -44,6 +44,7 @@ type stream struct {
 	openedAt   dueTime
 	createdAt  dueTime // of the newest watcher
 	closed     bool
+	unchecked  int64 // the cost of the responses since the budget was last asked
 	// full is true from a refused response until the outbox has drained, and while Shed has paused the stream.
 	full, paused bool
 	// progressAt is when the periodic progress is due; 0 while no watcher of the

@@ -13,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/dial"
 )
 
 const (
@@ -66,9 +67,19 @@ func streamedResponse(w *watcher, revision int64, header mem.Buffer) response {
 	return response{streamed: r, bytes: streamedBytes}
 }
 
-// writeStreamed reads the events of a streamed revision and sends them. If a store fails, it reads the revision again and
-// skips the events that it has taken, because all stores have them in the same order. An error ends the stream.
+// writeStreamed sends a streamed revision once the budget has room for what the store sends ahead of the client.
 func (s *stream) writeStreamed(h *Hub, r *streamed) error {
+	done, err := s.call.ReadAhead(s.rpc.Context(), int64(dial.StreamWindowBytes+2*h.cfg.RequestBytesMax))
+	if err != nil {
+		return err
+	}
+	defer done()
+	return s.sendStreamed(h, r)
+}
+
+// sendStreamed reads the events of a streamed revision and sends them. If a store fails, it reads the revision again and
+// skips the events that it has taken, because all stores have them in the same order. An error ends the stream.
+func (s *stream) sendStreamed(h *Hub, r *streamed) error {
 	key, end := r.want.span.Wire()
 	prev := r.want.prevAt(r.revision)
 	request := &storepb.HistoryRequest{

@@ -68,13 +68,17 @@ func (h *Hub) wake() {
 	h.toWake = h.toWake[:0]
 }
 
-// offer gives a response to a stream if its outbox and the budget have room.
+// offer gives a response to a stream if its outbox and the budget have room. It asks the budget once for several small ones.
 func (h *Hub) offer(s *stream, r response) bool {
-	cost := s.call.Cost(r.bytes, 1)
-	if !s.call.MayQueue(cost) {
-		h.starved[s] = cost
-		s.out.awaitDrain()
-		return false
+	cost := s.out.copies.Cost(r.bytes, 1)
+	s.unchecked += cost
+	if s.unchecked > uncheckedBytesMax {
+		if !s.call.MayQueue(cost) {
+			h.starved[s] = cost
+			s.out.awaitDrain()
+			return false
+		}
+		s.unchecked = 0
 	}
 	fits, wake := s.out.offer(r)
 	if wake {

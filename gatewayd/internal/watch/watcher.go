@@ -304,12 +304,12 @@ func (h *Hub) unindex(w *watcher) {
 }
 
 // becomeVictim suspends a watcher until its outbox has room for the events of revision next, and halves its reads. The
-// watcher is retained if its client is not at fault: the stream is paused, or other streams have filled the budget.
+// watcher is retained if the gateway has paused the stream or the budget has refused the events.
 func (h *Hub) becomeVictim(w *watcher, next int64) {
 	h.enter(w, victim)
 	w.next, w.streak = next, max(0, w.streak-readsPerDoubling)
 	_, starved := h.starved[w.stream]
-	w.retained = w.retained || w.stream.paused || (starved && w.stream.call.KeepsUp())
+	w.retained = w.retained || w.stream.paused || starved
 	w.stream.full = true
 }
 
