@@ -13,6 +13,7 @@ import (
 	"net/http/httputil"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/test/bufconn"
@@ -26,6 +27,8 @@ const (
 	relayWindowBytes = 64 << 10
 	// relayAttemptsMax limits the connections that one call is tried on.
 	relayAttemptsMax = 3
+	// settleTime delays the response to a refused call; see settleRefused.
+	settleTime = time.Millisecond
 	// grpcContentType is the prefix of the content types of gRPC calls.
 	grpcContentType = "application/grpc"
 )
@@ -67,7 +70,17 @@ func (p *Port) Relay(s *http.Server) {
 		// A failure becomes status 502, which gRPC clients report as Unavailable.
 		proxy := httputil.ReverseProxy{Transport: r, Rewrite: rewrite, ModifyResponse: r.forwardGoAway, ErrorLog: quiet}
 		proxy.ServeHTTP(w, req)
+		if w.Header().Get("Grpc-Status") != "" {
+			settleRefused(req)
+		}
 	})
+}
+
+// settleRefused lets net/http finish with the request of a call that has ended without a message. net/http closes the whole
+// connection if it learns of a read of the body while it writes the end of the stream, and more of the body is unread.
+func settleRefused(req *http.Request) {
+	req.Body.Close()
+	time.Sleep(settleTime)
 }
 
 // rewrite addresses a call to the gRPC server, with the client's own headers and body.

@@ -85,7 +85,12 @@ func onEachPath(t *testing.T, test func(t *testing.T, g *budgeted)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				t.Cleanup(func() { time.Sleep(time.Minute) }) // timers and lingering connections end
-				g := &budgeted{t: t, path: p, listener: bufconn.Listen(bufferBytes), release: make(chan struct{})}
+				// A client of HTTP/2 holds a mutex while it writes, so simulated time would stop if a paced connection were full.
+				buffer := bufferBytes
+				if p.protocols != nil {
+					buffer = 4 * mib
+				}
+				g := &budgeted{t: t, path: p, listener: bufconn.Listen(buffer), release: make(chan struct{})}
 				g.start()
 				t.Cleanup(func() {
 					time.Sleep(time.Minute)
