@@ -28,6 +28,7 @@ func table() []row {
 		{name: "stalled-history-large", loads: one(stalledInHistory(24, 256<<10, 101))},
 		{name: "stalled-history-burst", loads: one(stalledInHistory(24, 256<<10, 1))},
 		{name: "stalled-live", loads: one(stalledUnderWrites())},
+		{name: "stalled-large-revision", loads: one(stalledInLargeRevision())},
 		{name: "watch-streams", loads: one(idleWatchers(50_000, 1))},
 		{name: "watchers", loads: one(idleWatchers(40, 40_000))},
 		{name: "keep-alive-streams", loads: one(keepAliveStreams())},

@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // stalledInHistory is watchers that start at different versions of one key, and read nothing. The watchers of every
@@ -49,6 +51,26 @@ func stalledUnderWrites() load {
 		})
 		return func(c *caller) error { return c.follow(name("live", c.index%keys), first, 0, versions) }
 	}}
+}
+
+// stalledInLargeRevision is watchers that read nothing of one delete, whose previous values take 20 MB.
+func stalledInLargeRevision() load {
+	key := []byte("data/")
+	end := []byte("data0")
+	creation := create(key, 0)
+	creation.GetCreateRequest().RangeEnd = end
+	creation.GetCreateRequest().PrevKv = true
+	l := unread(300, 200, watch.with(creation))
+	prepare := l.prepare
+	l.prepare = func(r *run) action {
+		op := &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end}}
+		r.during = append(r.during, func() {
+			check(r.t, call(r.ctx, r.admin, txn.with(&pb.TxnRequest{Success: []*pb.RequestOp{{Request: op}}}), nil))
+			r.awaitArrival()
+		})
+		return prepare(r)
+	}
+	return l
 }
 
 // follow watches a key from a revision, and reads nothing until the thaw. It must then get each version after seen, up
@@ -124,7 +146,7 @@ func create(key []byte, revision int64) *pb.WatchRequest {
 }
 
 // errWatcherRefused is the refusal of one watcher on a stream that stays open.
-var errWatcherRefused = fmt.Errorf("a watcher was canceled: %w", rpctypes.ErrGRPCRequestTooManyRequests)
+var errWatcherRefused = fmt.Errorf("a watcher was canceled: %w", errs.ErrRequestTooManyRequests)
 
 // receiveEvents reads one response of a watch stream. A canceled watcher is an error.
 func receiveEvents(receive receiver) ([]*mvccpb.Event, error) {
