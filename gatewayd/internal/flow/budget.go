@@ -46,7 +46,7 @@ const (
 	// lightUploadBytes is how much a connection may upload beside the turns of heavier ones.
 	lightUploadBytes = 256 << 10
 	// socketQueueBytes limits what the kernel queues for a client that does not read. A container pays for that memory too.
-	socketQueueBytes = 64 << 10
+	socketQueueBytes = 16 << 10
 	// warningInterval is the shortest time between two warnings about refusals.
 	warningInterval = time.Minute
 )

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -81,6 +82,8 @@ type budgeted struct {
 
 // onEachPath runs a test in simulated time. Afterwards all memory must be released.
 func onEachPath(t *testing.T, test func(t *testing.T, g *budgeted)) {
+	// The race detector crashes if simulated timers fire on several threads (golang/go#78156).
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for name, p := range paths {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
