@@ -123,3 +123,18 @@ func TestStreamsOfNetHTTPArePacedDuringAnOverload(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeMessagesLeaveRoomForMediumOnes(t *testing.T) {
+	b := NewBudget(64*mib, mib, nil)
+	b.ticking = true
+	for _, cost := range []int64{mib, mediumBytesMax + 1, mediumBytesMax} {
+		queued := 0
+		for c := (&Call{budget: b}); c.MayQueue(cost) && b.total < b.bytesMax; c = (&Call{budget: b}) {
+			c.Queue(cost)
+			queued++
+		}
+		if b.total > b.ceiling()+mediumBytesMax || (cost == mediumBytesMax && queued < 30) {
+			t.Errorf("%d messages of %d bytes were queued, and all hold %d bytes", queued, cost, b.total)
+		}
+	}
+}

@@ -257,7 +257,7 @@ func TestWatchersBeyondTheBudgetAreRefused(t *testing.T) {
 		for _, key := range [][]byte{randomValue(300 << 10), []byte("k")} {
 			var refusal error
 			for created := 0; refusal == nil; created++ {
-				if created == 200 {
+				if created*(len(key)+32<<10) > budgetBytes {
 					t.Fatalf("%d watchers were created", created)
 				}
 				next, err := c.watch(&pb.WatchCreateRequest{Key: key})
