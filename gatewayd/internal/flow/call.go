@@ -80,6 +80,8 @@ type Call struct {
 	// requestID is 0 unless the call is a JSON request.
 	requestID  int64
 	unfinished atomic.Int64 // in the count of Unfinished
+	arrived    atomic.Int64 // the memory of an incomplete request
+	lostTurn   atomic.Bool  // see checkTurn
 	owed       atomic.Bool  // in tenant.owed
 
 	mu          sync.Mutex

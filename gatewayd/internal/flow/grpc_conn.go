@@ -205,7 +205,13 @@ func (w *grpcConn) onRead(piece []byte, last bool) {
 		c.buffered += int64(len(piece))
 		c.complete += c.in.follow(piece)
 		c.countLocked()
-		if !c.announced && ((c.buffered >= prefixBytes && !c.inflates()) || (last && h.Flags.Has(http2.FlagDataEndStream))) {
+		ended := last && h.Flags.Has(http2.FlagDataEndStream)
+		if !ended {
+			c.arrived.Store(c.buffered)
+		} else if c.running {
+			c.owe(false) // the wait for the handler is not the client's fault
+		}
+		if !c.announced && ((c.buffered >= prefixBytes && !c.inflates()) || ended) {
 			c.announceLocked()
 		}
 	}

@@ -17,6 +17,8 @@ const (
 	requestIDKey = "quartet-request-id"
 	// jsonRequestFactor is the memory of a JSON request that is being decoded and passed on, relative to its text.
 	jsonRequestFactor = 3
+	// receiveQueueBytes is what Linux buffers for a socket that nobody reads. A container pays for that memory too.
+	receiveQueueBytes = 128 << 10
 	// DiscardBytesMax limits how much of a refused JSON request is read.
 	DiscardBytesMax = 1 << 30
 )
@@ -41,35 +43,54 @@ func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) er
 	b.requests.Store(c.requestID, c)
 	defer b.requests.Delete(c.requestID)
 	r = r.WithContext(context.WithValue(ctx, callKey{}, c))
-	if r.ContentLength < 0 && !c.method.manyRequests {
-		r.Body = &unsizedBody{ReadCloser: r.Body, left: b.WindowBytes() / jsonRequestFactor, await: func() error {
-			return c.awaitText(ctx, b.messageBytesMax)
-		}}
+	if !c.method.manyRequests && r.ContentLength != 0 { // a WebSocket has no length, and its handler needs its own body
+		r.Body = &jsonBody{ReadCloser: r.Body, call: c, request: r}
 	}
 	next(&jsonWriter{ResponseWriter: w, call: c}, r)
 	return nil
 }
 
-// unsizedBody is a body without a length. It waits for a turn once it has turned out large.
-type unsizedBody struct {
+// jsonBody is the body of a request with one message. It reports the end of the request, and reads a large one only in a turn.
+type jsonBody struct {
 	io.ReadCloser
-	left  int64
-	await func() error // nil after it was called
-	err   error
+	call    *Call
+	request *http.Request
+	read    int64
+	large   bool // a body without a length has outgrown the window
+	err     error
 }
 
-func (b *unsizedBody) Read(p []byte) (int, error) {
-	if b.left <= 0 && b.await != nil {
-		b.err = b.await()
-		b.await = nil
+func (b *jsonBody) Read(p []byte) (int, error) {
+	c := b.call
+	if b.err == nil {
+		b.err = b.awaitTurn()
 	}
 	if b.err != nil {
 		_, _ = io.CopyN(io.Discard, b.ReadCloser, DiscardBytesMax) // many clients read a response only after they have sent all
 		return 0, b.err
 	}
 	n, err := b.ReadCloser.Read(p)
-	b.left -= int64(n)
+	b.read += int64(n)
+	c.arrived.Store(jsonRequestFactor * b.read)
+	if err != nil || b.read == b.request.ContentLength {
+		c.owe(false) // the wait for the decoder is not the client's fault
+	}
 	return n, err
+}
+
+// awaitTurn waits if a body without a length has turned out large, or if its client sends again after losing its turn.
+func (b *jsonBody) awaitTurn() error {
+	c := b.call
+	length := b.request.ContentLength
+	if length < 0 {
+		length = c.budget.messageBytesMax
+	}
+	outgrown := b.request.ContentLength < 0 && !b.large && jsonRequestFactor*b.read > c.budget.WindowBytes()
+	if !c.owed.Load() || (!outgrown && !c.lostTurn.Swap(false)) {
+		return nil
+	}
+	b.large = true
+	return c.awaitText(b.request, length)
 }
 
 // beginJSON admits a request. A large one waits for its turn before it takes the memory of its gRPC call.
@@ -85,19 +106,23 @@ func (c *Call) beginJSON(r *http.Request, control *listener.Conn) error {
 	case err != nil || c.method.manyRequests:
 		return err
 	case large:
-		return c.awaitText(r.Context(), r.ContentLength)
+		return c.awaitText(r, r.ContentLength)
 	}
 	return c.growRequest(text)
 }
 
 // awaitText waits until a large JSON request of the given length may arrive, or refuses it. The socket or the window holds
 // its first part in the meantime.
-func (c *Call) awaitText(ctx context.Context, length int64) error {
-	err := c.growRequest(min(length, c.budget.WindowBytes()))
+func (c *Call) awaitText(r *http.Request, length int64) error {
+	first := c.budget.WindowBytes()
+	if r.ProtoMajor == 1 {
+		first = receiveQueueBytes
+	}
+	err := c.growRequest(min(length, first))
 	if err != nil {
 		return err
 	}
-	return c.awaitRequest(ctx, c.budget.turns, jsonBytes+jsonRequestFactor*min(length, 2*c.budget.messageBytesMax)) // a longer text is discarded
+	return c.awaitRequest(r.Context(), c.budget.turns, jsonBytes+jsonRequestFactor*min(length, 2*c.budget.messageBytesMax)) // a longer text is discarded
 }
 
 // jsonWriter reports to a Call what its client has read. grpc-gateway flushes after each message of a stream.

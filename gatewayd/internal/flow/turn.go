@@ -74,8 +74,8 @@ func (c *Call) decoded(bytes int64) error {
 }
 
 // checkTurn lets the requests that wait pass one that arrives slowly. If the calls have room for all of it, the request
-// moves there. Otherwise it keeps its turn, unless its client hardly sends. Unfinished then limits it until it is complete,
-// and growRequest afterwards.
+// moves there. Otherwise it keeps its turn, unless its client hardly sends. A JSON request then needs another turn. A gRPC
+// request cannot be stopped again, so Unfinished limits it until it is complete, and growRequest afterwards.
 func (c *Call) checkTurn() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,7 +87,8 @@ func (c *Call) checkTurn() {
 	hinders := c.budget.queued.Load() > 0 && c.conn.reading.Load()
 	switch {
 	case hinders && read-t.read < progressBytesMin:
-		c.endTurnLocked(c.unfinished.Load())
+		c.endTurnLocked(c.arrived.Load())
+		c.lostTurn.Store(true)
 	case hinders && c.budget.hasSpare(t.bytes):
 		c.endTurnLocked(t.bytes)
 	default:

@@ -148,6 +148,32 @@ func TestStoppedUploadsGiveWay(t *testing.T) {
 	})
 }
 
+// TestResumedUploadsTakeTurnsAgain has JSON clients that pause long enough to lose their turns, and then all continue.
+func TestResumedUploadsTakeTurnsAgain(t *testing.T) {
+	onEachPath(t, func(t *testing.T, g *budgeted) {
+		if !g.path.json || g.path.protocols != nil {
+			t.Skip("the clients of HTTP/2 hold a mutex while they pause")
+		}
+		var l load
+		resume := make(chan struct{})
+		for range 10 {
+			c := g.client()
+			c.resume = resume
+			c.sendable.Store(100 << 10)
+			l.start(1, func() error { return c.put("k", randomValue(mib/2)) })
+		}
+		time.Sleep(4 * time.Second)
+		close(resume)
+		synctest.Wait()
+		serving := g.serving.Load()
+		close(g.release)
+		l.Wait()
+		if serving > 2 || l.failed.Load() > 0 {
+			t.Errorf("%d requests have arrived at once, and %d failed", serving, l.failed.Load())
+		}
+	})
+}
+
 func TestStalledWatchersStayWithinTheBudgetAndLoseNothing(t *testing.T) {
 	onEachPath(t, func(t *testing.T, g *budgeted) {
 		g.skipRelay()

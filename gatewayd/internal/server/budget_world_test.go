@@ -219,20 +219,22 @@ func (c addressed) RemoteAddr() net.Addr { return c.addr }
 // stopping is a connection whose client stops sending after some bytes, or sends only 100 KiB per second.
 type stopping struct {
 	net.Conn
-	left *atomic.Int64
-	slow *atomic.Bool
-	done <-chan struct{}
+	client *client
 }
 
-func (c stopping) Write(b []byte) (int, error) {
-	if c.left.Add(-int64(len(b))) < 0 {
-		<-c.done
-		return 0, net.ErrClosed
+func (s stopping) Write(b []byte) (int, error) {
+	c := s.client
+	if c.sendable.Add(-int64(len(b))) < 0 {
+		select {
+		case <-c.resume:
+		case <-c.t.Context().Done():
+			return 0, net.ErrClosed
+		}
 	}
 	if c.slow.Load() {
 		time.Sleep(time.Duration(len(b)) * time.Second / (100 << 10))
 	}
-	return c.Conn.Write(b)
+	return s.Conn.Write(b)
 }
 
 // client has one connection, except with HTTP/1.
@@ -242,6 +244,7 @@ type client struct {
 	http *http.Client
 	// sendable is the number of bytes after which the client stops.
 	sendable atomic.Int64
+	resume   chan struct{} // closed when a stopped client continues
 	slow     atomic.Bool
 }
 
@@ -257,7 +260,7 @@ func (g *budgeted) client() *client {
 		if g.path.protocols != nil {
 			conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true, NextProtos: g.path.protocols})
 		}
-		return stopping{conn, &c.sendable, &c.slow, g.t.Context().Done()}, nil
+		return stopping{conn, c}, nil
 	}
 	if g.path.json {
 		protocols := new(http.Protocols)
