@@ -111,7 +111,7 @@ type tenant struct {
 func NewBudget(bytesMax, messageBytesMax int64, log *slog.Logger) *Budget {
 	return &Budget{
 		bytesMax: bytesMax, messageBytesMax: messageBytesMax, log: log, warning: rate.Sometimes{Interval: warningInterval},
-		turns:     admission.New(admission.Limits{Shared: bytesMax / 4, Reserved: bytesMax / 16, Light: lightUploadBytes}),
+		turns:     admission.New(admission.Limits{Shared: bytesMax / 6, Reserved: bytesMax / 16, Light: lightUploadBytes}),
 		inflating: admission.New(admission.Limits{Shared: bytesMax / 16}),
 		readers:   admission.New(admission.Limits{Shared: bytesMax / 4}),
 		conns:     map[*intake]struct{}{}, backlogged: map[*Call]struct{}{},

@@ -15,7 +15,7 @@ import (
 
 const (
 	// readBufferBytes is the size of the read buffer of a gRPC connection.
-	readBufferBytes = 32 << 10
+	readBufferBytes = 16 << 10
 	// openingBytes is what Unfinished counts for a request that waits for its first message, without its headers.
 	openingBytes = 8 << 10
 	// prefixBytes is the size of the flag and the length before each gRPC message.

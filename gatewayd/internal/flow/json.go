@@ -38,6 +38,9 @@ func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) er
 	defer c.end()
 	err := c.beginJSON(r, control)
 	if err != nil {
+		if r.ProtoMajor == 1 { // the kernel would enlarge its queue while the caller discards the body
+			listener.FixReceiveQueue(conn.Conn, receiveQueueBytes)
+		}
 		return err
 	}
 	b.requests.Store(c.requestID, c)

@@ -13,6 +13,10 @@ import (
 // turnDelayMax limits the wait for a turn. Other clients' links determine that wait, so the request timeout does not apply.
 const turnDelayMax = 5 * time.Minute
 
+// silentTurnTicks is how long a client may send less than progressBytesMin before it loses its turn. A shorter time would
+// take the turns of all clients on a busy machine.
+const silentTurnTicks = 4
+
 // turn lets a request that is larger than the window arrive. It lasts until the handler returns, so complete requests
 // cannot pile up behind a slow cluster. Before its turn, flow control keeps the rest of the request at the client.
 type turn struct {
@@ -20,7 +24,7 @@ type turn struct {
 	queue  *admission.Queue
 	bytes  int64
 	timer  *time.Timer // runs checkTurn
-	read   int64       // the connection's bytesRead at the last check
+	stall  stall
 }
 
 // awaitRequest waits until a request that will take the given memory may arrive, or refuses it. The caller has counted
@@ -37,7 +41,7 @@ func (c *Call) awaitRequest(ctx context.Context, queue *admission.Queue, bytes i
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.turn = &turn{ticket: ticket, queue: queue, bytes: bytes, timer: time.AfterFunc(tickInterval, c.checkTurn), read: c.conn.bytesRead.Load()}
+	c.turn = &turn{ticket: ticket, queue: queue, bytes: bytes, timer: time.AfterFunc(tickInterval, c.checkTurn), stall: stall{moved: c.conn.bytesRead.Load()}}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	c.addLocked(uploads, bytes)
@@ -83,16 +87,15 @@ func (c *Call) checkTurn() {
 	if t == nil || !c.owed.Load() {
 		return
 	}
-	read := c.conn.bytesRead.Load()
 	hinders := c.budget.queued.Load() > 0 && c.conn.reading.Load()
+	t.stall.count(hinders, c.conn.bytesRead.Load())
 	switch {
-	case hinders && read-t.read < progressBytesMin:
-		c.endTurnLocked(c.arrived.Load())
-		c.lostTurn.Store(true)
 	case hinders && c.budget.hasSpare(t.bytes):
 		c.endTurnLocked(t.bytes)
+	case t.stall.ticks >= silentTurnTicks:
+		c.endTurnLocked(c.arrived.Load())
+		c.lostTurn.Store(true)
 	default:
-		t.read = read
 		t.timer.Reset(tickInterval)
 	}
 }

@@ -78,7 +78,7 @@ func TestLargeRequestsTakeTurns(t *testing.T) {
 		g.checkLimit()
 		serving := g.serving.Load()
 		if serving < 1 || serving > 4 {
-			t.Errorf("%d requests of 512 KiB have arrived, with turns for 2 MiB", serving)
+			t.Errorf("%d requests of 512 KiB have arrived, with turns for 1.3 MiB", serving)
 		}
 		close(g.release)
 		l.Wait()
