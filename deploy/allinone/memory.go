@@ -19,9 +19,6 @@ const mib = 1 << 20
 // memberRingBytes is what a member's store keeps of the batches that its gateways have received.
 const memberRingBytes = 512 << 10
 
-// catchUpBytes is what clients leave to a leader that sends large entries from its disk to followers that are behind.
-const catchUpBytes = 24 * mib
-
 // Memory is the memory configuration of a member, or of a cluster on one machine. Sizes are in bytes.
 // The zero value selects each daemon's defaults.
 type Memory struct {
@@ -96,12 +93,11 @@ func (m *Memory) configureStore(c *stored.Config, members int) {
 	c.OutcomeBytesMax, c.RingBytesMax = int(m.OutcomeBytesMax), int(m.RingBytesMax)
 }
 
-// configureGateway gives a gateway its part. The gateways of a process get a quarter of the budget. Their
-// clients may borrow from the store's part, up to nearly half of the budget.
+// configureGateway gives a gateway its part. The gateways of a process get a quarter of the budget.
 func (m *Memory) configureGateway(c *gatewayd.Config, gateways int) {
 	if m.Budget != 0 {
 		c.MemoryBudget = m.Budget / 4 / int64(gateways)
-		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, max(m.Budget/2/int64(gateways)-catchUpBytes, mib))
+		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, m.Budget/2/int64(gateways)) // a bulk load may borrow from the store's part
 		if c.UnsentBytesMax == gatewayd.FromBudget {
 			// Large lists are rare and short-lived, so they may borrow from the garbage collector's headroom.
 			c.UnsentBytesMax = m.Budget / 6 / int64(gateways)

@@ -57,6 +57,8 @@ func startServer(t *testing.T, binaries *harness.Binaries, tg target, outage, se
 	}
 	start := func(name, listenFlag, otherURL string, args ...string) {
 		if name != tg.process {
+			// A leader's budget limits what it sends ahead to a follower, so the members have equal budgets.
+			args = append(args, "--memory-budget=192MiB")
 			check(t, s.Add(name, append(args, listenFlag+otherURL)...))
 		} else {
 			args = append(append(args, listenFlag+url), tlsFlags...)
