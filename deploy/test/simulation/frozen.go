@@ -30,6 +30,8 @@ const (
 	completesWithin = time.Minute
 	// backlogCalls is more than the gateway's smallest budget would hold at 16 KiB for each call.
 	backlogCalls = 600
+	// guaranteedCalls is how many calls of one connection the smallest share of the clients admits beside any other load.
+	guaranteedCalls = 350
 	// floodStreams is more watch streams than the smallest budget admits.
 	floodStreams = 700
 	// largeRequests are more than have a turn at once with the smallest budget.
@@ -72,7 +74,11 @@ func (o *operator) checkFrozenClients() {
 	for name, call := range calls {
 		complete(name, func(ctx context.Context) error { return call(ctx, healthy) })
 	}
-	for range backlogCalls {
+	backlog := guaranteedCalls
+	if o.settings.UnfinishedBytes > 64*mib {
+		backlog = backlogCalls
+	}
+	for range backlog {
 		complete("small list", func(ctx context.Context) error { return calls["small list"](ctx, healthy) })
 	}
 	complete("watch", func(ctx context.Context) error { return o.watchFrozenKeys(ctx, o.connect(m, math.MaxInt)) })

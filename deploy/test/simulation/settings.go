@@ -80,7 +80,7 @@ type settings struct {
 	// WatchRingBytes also limits the batches that a store keeps for gateways that connect later.
 	WatchRingBytes int
 	UnsentBytes    int64
-	// UnfinishedBytes selects the smallest limit on unfinished requests if it is not 0.
+	// UnfinishedBytes is the clients' share of a gateway's memory. The gateway raises a small value to its minimum.
 	UnfinishedBytes int64
 
 	// WALDir gives compact members a second directory, which they use as --wal-dir.
@@ -151,7 +151,7 @@ func (s *settings) extend(r *rand.Rand) {
 	}
 	s.SparesGateways = r.IntN(3) == 0
 	s.Inherit = r.IntN(2) == 0
-	s.UnfinishedBytes = pick[int64](r, 0, 64*kib)
+	s.UnfinishedBytes = pick[int64](r, 128*mib, 64*kib)
 	s.Distant = r.IntN(4) == 0
 	if s.Distant {
 		s.Latency, s.CallPause = 20*time.Millisecond, 100*time.Millisecond

@@ -57,7 +57,7 @@ const (
 // All kinds share the account, with three rules that keep one load from stopping the others:
 //
 //  1. One kind takes at most five eighths, and all together seven eighths. The rest is for streams and the reserve.
-//  2. Each kind may always take a sixteenth, and the reserve an eighth.
+//  2. Each kind may always take a sixteenth, the reserve an eighth, and the calls a quarter.
 //  3. A connection leaves a part of each kind's room to other connections (fairness).
 //
 // Without room, a call or a watcher is refused, and the events of a watcher stay in the history. Large requests take turns
@@ -172,13 +172,16 @@ func (b *Budget) ceiling() int64 { return b.bytesMax / 8 * 5 }
 func (b *Budget) roomLocked(k kind) int64 {
 	eighth := b.bytesMax / 8
 	left := 7*eighth - b.total
+	least := eighth / 2
 	switch k {
 	case reserve:
 		return max(b.bytesMax-b.total, eighth-b.held[k])
+	case calls:
+		least = 2 * eighth
 	case streams: // a refusal ends a client's watch, which a passing burst of other work must not cause
 		left = b.bytesMax - b.total + b.held[uploads] + b.held[reserve]
 	}
-	return max(min(b.ceiling()-b.held[k], left), eighth/2-b.held[k])
+	return max(min(b.ceiling()-b.held[k], left), least-b.held[k])
 }
 
 // fitsLocked reports whether a connection may take further bytes of a kind. conn is nil for the gateway's own calls.

@@ -33,7 +33,7 @@ func TestNoKindKeepsAnotherOut(t *testing.T) {
 					}
 					b.addLocked(k, max(room, 0))
 				}
-				if b.total > 96*mib {
+				if b.total > 108*mib {
 					t.Errorf("after the kinds %d and %d, all hold %d MiB", first, second, b.total/mib)
 				}
 			}
