@@ -2,6 +2,8 @@ package flow
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"sync"
@@ -12,6 +14,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // TestNoKindKeepsAnotherOut fills a Budget with any two kinds. Each other kind must still have room, and the sum must
@@ -136,5 +139,21 @@ func TestLargeMessagesLeaveRoomForMediumOnes(t *testing.T) {
 		if b.total > b.ceiling()+mediumBytesMax || (cost == mediumBytesMax && queued < 30) {
 			t.Errorf("%d messages of %d bytes were queued, and all hold %d bytes", queued, cost, b.total)
 		}
+	}
+}
+
+func TestCallInTheReserveDoesNotWaitForRoom(t *testing.T) {
+	b := NewBudget(64*mib, mib, nil)
+	b.ticking = true
+	b.addLocked(calls, b.roomLocked(calls))
+	c := &Call{budget: b, conn: &intake{}, method: methodOf(put)}
+	err := c.begin(&listener.Conn{}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx := context.WithValue(t.Context(), callKey{}, c)
+	err = (&Unsent{BytesMax: mib, WaitingBytesMax: mib, Budget: b}).Claim(ctx).Wait(ctx, 0)
+	if !errors.Is(err, errs.ErrTooManyRequests) {
+		t.Errorf("the wait has ended with %v", err)
 	}
 }

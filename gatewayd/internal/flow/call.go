@@ -1,6 +1,7 @@
 package flow
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -164,6 +165,17 @@ func (c *Call) mayReserveLocked(bytes int64) bool {
 	small := c.method.essential && c.requestBytes <= reservedRequestBytesMax && c.charged[reserve]+bytes <= reservedBytesMax
 	alone := c.method.kind == streams || c.conn.charged[calls]-c.charged[calls] < 2*callBytes
 	return small && (holder == c || (holder == nil && alone)) && bytes <= c.budget.roomLocked(reserve)
+}
+
+// inReserve reports whether the call ctx, or the JSON request for which it is made, holds a part of the reserve.
+func (b *Budget) inReserve(ctx context.Context) bool {
+	c := cmp.Or(CallOf(ctx), b.requestOf(ctx))
+	if !c.limited() {
+		return false
+	}
+	c.budget.mu.Lock()
+	defer c.budget.mu.Unlock()
+	return c.charged[reserve] > 0
 }
 
 // addLocked changes the memory of a call, with or without room.

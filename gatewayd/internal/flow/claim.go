@@ -110,9 +110,13 @@ func (c *Claim) Grow(bytes int64) bool {
 }
 
 // Wait waits until the connection has room for c, or until ctx ends. held is the memory of the call's request.
-// Beyond Unsent.WaitingBytesMax, Wait returns errs.ErrTooManyRequests if the client has stopped reading.
+// Beyond Unsent.WaitingBytesMax, Wait returns errs.ErrTooManyRequests if the client has stopped reading. It also does so for
+// a call in the reserve of the Budget, which a long wait would take from small requests.
 func (c *Claim) Wait(ctx context.Context, held int64) error {
 	u := c.unsent
+	if u.Budget.inReserve(ctx) {
+		return errs.ErrTooManyRequests
+	}
 	c.lock()
 	defer u.mu.Unlock()
 	a := c.account
