@@ -69,7 +69,8 @@ type Budget struct {
 
 	refusedAt atomic.Pointer[time.Time] // of the last refusal
 
-	// turns admit large requests, inflating the decompression of small ones, and readers the callers of ReadAhead.
+	// The queue turns admits large requests. The queue inflating admits small compressed requests, and the queue readers
+	// admits the callers of ReadAhead.
 	turns, inflating, readers *admission.Queue
 	queued                    atomic.Int64 // requests that wait for a turn
 

@@ -25,7 +25,8 @@ const (
 // It has one rule: while the connections hold more than BytesMax, the connection that holds the most is closed, silent
 // connections first. A connection within intakeAllowanceBytes is never closed.
 //
-// A Budget delays or refuses requests before they reach that limit. Only senders that are too slow for a turn remain.
+// A Budget delays or refuses most requests before they reach that limit. It does not cover senders that have lost their
+// turn, the messages of streams and WebSockets, and callers of Hold.
 type Unfinished struct {
 	BytesMax int64
 	// Budget is nil if the process has no memory budget.
