@@ -42,7 +42,7 @@ func (u *Unsent) beginRequest(ctx context.Context) *account {
 	address := listener.ClientAddress(ctx)
 	a := u.httpAccounts[address]
 	if a == nil {
-		a = newAccount(ctx)
+		a = newAccount(ctx, jsonFactor)
 		u.httpAccounts[address] = a
 	}
 	a.requests++
@@ -70,7 +70,7 @@ func HoldJSON(_ context.Context, w http.ResponseWriter, m proto.Message) error {
 		c.lock()
 		defer c.unsent.mu.Unlock()
 		counted.holding = true
-		c.unsent.setLocked(c, c.poolFor(bytes), jsonFactor*bytes)
+		c.unsent.setLocked(c, c.poolFor(bytes), bytes)
 		c.unsent.settleLocked()
 	}
 	return nil

@@ -93,4 +93,4 @@ func (a *account) waitsForClient() bool {
 	return a.sending > 0 && !a.conn.Paused()
 }
 
-func (a *account) held() int64 { return a.small.bytes + a.large.bytes }
+func (a *account) held() int64 { return a.copies * (a.small.bytes + a.large.bytes) }

@@ -52,6 +52,7 @@ type Unsent struct {
 type account struct {
 	conn         *listener.Conn // nil for the loopback connection
 	small, large pool
+	copies       int64 // how often each byte of the pools is in memory, or will be before the client has it
 	waitingBytes int64
 	answerBytes  int64 // expected size of the response to a write that returns values
 	requests     int   // HTTP requests in flight
@@ -71,8 +72,8 @@ type pool struct {
 	turn    *list.Element // in Unsent.turns
 }
 
-func newAccount(ctx context.Context) *account {
-	return &account{conn: listener.ConnOf(ctx), answerBytes: allowanceBytes}
+func newAccount(ctx context.Context, copies int64) *account {
+	return &account{conn: listener.ConnOf(ctx), copies: copies, answerBytes: allowanceBytes}
 }
 
 // accountLocked returns the account of a call's connection. For a JSON request, that is the HTTP connection.
@@ -90,7 +91,7 @@ func (u *Unsent) accountLocked(ctx context.Context) *account {
 	if u.accounts == nil {
 		u.accounts = map[context.Context]*account{}
 	}
-	a := newAccount(ctx)
+	a := newAccount(ctx, 1)
 	u.accounts[conn] = a
 	// gRPC does not free the buffers that are queued on a connection when it closes.
 	context.AfterFunc(conn, func() {
@@ -118,7 +119,7 @@ func (u *Unsent) share(a *account) int64 {
 	if a.closed {
 		return 0
 	}
-	return a.small.bytes + min(a.large.bytes, u.BytesMax/2)
+	return a.copies*a.small.bytes + min(a.copies*a.large.bytes, u.BytesMax/2)
 }
 
 // setLocked changes the size of c, and the pool that counts it.

@@ -14,7 +14,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
@@ -236,6 +238,36 @@ func TestFrozenJSONClientsAreCountedAndClosed(t *testing.T) {
 		if len(ended) != clients-2 {
 			t.Errorf("%d of %d connections were closed, but the limit has room for two", len(ended), clients)
 		}
+	})
+}
+
+type loopback struct{ net.Conn }
+
+func (loopback) RemoteAddr() net.Addr { return bufconn.Listen(1).Addr() }
+
+// loopbackCall returns the context of the call that the gateway makes to itself for a JSON request.
+func loopbackCall(t *testing.T, r *http.Request) context.Context {
+	raw, _ := net.Pipe()
+	conn, info, err := listener.Credentials(new(atomic.Int64), 0).ServerHandshake(loopback{raw})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return metadata.NewIncomingContext(peer.NewContext(t.Context(), &peer.Peer{AuthInfo: info}), listener.Forward(r.Context()))
+}
+
+// A read must not start if its response fits only until it is converted to JSON.
+func TestJSONReadsCountTheirTextInAdvance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := newUnsent()
+		r := httptest.NewRequestWithContext(listener.WithClientAddress(t.Context(), addressed{port: 1}), http.MethodPost, "/", nil)
+		u.Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			u.Claim(loopbackCall(t, r)).Grow(limit / 8)
+			bytes, _ := u.counts()
+			if bytes != jsonFactor*limit/8 {
+				t.Errorf("a read of %d bytes counts as %d", limit/8, bytes)
+			}
+		})).ServeHTTP(httptest.NewRecorder(), r)
 	})
 }
 
