@@ -28,6 +28,7 @@ type server struct {
 	*harness.Cluster
 	cgroup
 	address string      // where that process serves clients
+	console string      // where it serves the console
 	tls     *tls.Config // nil without TLS
 }
 
@@ -46,9 +47,10 @@ func startServer(t *testing.T, binaries *harness.Binaries, tg target, outage, se
 		members = 3
 		electionMillis = 2000
 	}
-	port, err := ports.Free(2*members + 1)
+	port, err := ports.Free(2*members + 2)
 	check(t, err)
 	s.address = ports.Loopback(port + 2*members)
+	s.console = ports.Loopback(port + 2*members + 1)
 	url := "http://" + s.address
 	var tlsFlags, peers, initial []string
 	if secure {
@@ -61,7 +63,7 @@ func startServer(t *testing.T, binaries *harness.Binaries, tg target, outage, se
 			args = append(args, "--memory-budget=192MiB")
 			check(t, s.Add(name, append(args, listenFlag+otherURL)...))
 		} else {
-			args = append(append(args, listenFlag+url), tlsFlags...)
+			args = append(append(args, listenFlag+url, "--console-listen="+s.console, "--console-writes"), tlsFlags...)
 			check(t, s.AddProgram(name, "sh", append(s.command(program), args...)...))
 		}
 		t.Cleanup(func() { s.printCrash(t, name) })

@@ -35,13 +35,19 @@ const (
 )
 
 // shape is how the calls of a load reach the server. An HTTP/1 connection carries one call, so json-conns has at most
-// as many calls as connections. JSON over HTTP/2 needs TLS.
+// as many calls as connections, and so has json-sockets. JSON over HTTP/2 needs TLS.
 type shape struct {
-	name       string
-	json, many bool
+	name               string
+	json, many, socket bool
 }
 
-var shapes = []shape{{"grpc-conns", false, true}, {"grpc-streams", false, false}, {"json-conns", true, true}, {"json-streams", true, false}}
+var shapes = []shape{
+	{name: "grpc-conns", many: true},
+	{name: "grpc-streams"},
+	{name: "json-conns", json: true, many: true},
+	{name: "json-streams", json: true},
+	{name: "json-sockets", json: true, many: true, socket: true},
+}
 
 func TestOverload(t *testing.T) {
 	tier.Overload.Require(t)
@@ -166,6 +172,9 @@ func (r *run) callers(ctx context.Context, l load, thaw <-chan struct{}) (all []
 		if r.shape.many {
 			calls = connections
 		}
+	}
+	if r.shape.socket {
+		newClient = r.newSocketClient
 	}
 	for i := range calls {
 		c := &caller{run: r, ctx: ctx, index: i}

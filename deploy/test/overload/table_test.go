@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net/http"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -61,6 +62,11 @@ func table() []row {
 
 		{name: "compactions", loads: one(physicalCompactions())},
 		{name: "hashes", loads: one(hashes())},
+
+		{name: "console-events", loads: one(consoleEvents()), only: "json-conns"},
+		{name: "console-values", loads: one(consoleValues(http.MethodGet, "value?key=upload")), only: "json-conns"},
+		{name: "console-conflicts", loads: one(consoleValues(http.MethodDelete, "key?key=upload&revision=1")), only: "json-conns"},
+		{name: "console-puts", loads: one(consolePuts()), only: "json-conns"},
 
 		// Each load of a row has an equal share of its calls.
 		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(lockRequest)}},

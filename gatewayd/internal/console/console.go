@@ -26,10 +26,10 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 //go:embed page
@@ -80,7 +80,7 @@ func New(config Config, d Deps) *Console {
 	mux.HandleFunc("GET /api/load", answer(c.load))
 	mux.HandleFunc("GET /api/usage", answerWithin(usageTimeout, c.usage))
 	mux.HandleFunc("GET /api/access", answer(c.access))
-	mux.HandleFunc("GET /api/events", c.events)
+	mux.HandleFunc("GET /api/events", budgeted(c.events))
 	mux.HandleFunc("POST /api/login", answer(c.login))
 	mux.HandleFunc("GET /api/settings", answer(c.settings))
 	if c.Writes {
@@ -112,26 +112,16 @@ func answer[A any](ask func(context.Context, *http.Request) (A, error)) http.Han
 // and certificate name. It also names a version of clientv3, so that a gateway without a quorum refuses the call
 // and the page can say why.
 func answerWithin[A any](timeout time.Duration, ask func(context.Context, *http.Request) (A, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+	return inSlots(func(r *http.Request) ([]byte, error) {
 		ctx, cancel := context.WithTimeout(caller(r), timeout)
 		defer cancel()
 		ctx = metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataClientAPIVersionKey, version.APIVersion, request.CertificateKey, request.Certificate(ctx))
 		a, err := ask(ctx, r)
 		if err != nil {
-			refuse(w, err)
-			return
+			return nil, err
 		}
-		body, err := json.Marshal(a)
-		if err != nil {
-			refuse(w, err)
-			return
-		}
-		release := flow.Hold(ctx, int64(len(body))) // the client may never read the response
-		defer release()
-		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Cache-Control", "no-store")
-		_, _ = w.Write(append(body, '\n')) // only a closed connection fails
-	}
+		return json.Marshal(a)
+	})
 }
 
 func caller(r *http.Request) context.Context {
@@ -162,6 +152,9 @@ func refuse(w http.ResponseWriter, err error) {
 		code = http.StatusBadRequest
 	case codes.NotFound:
 		code = http.StatusNotFound
+	}
+	if errors.Is(err, errs.ErrRequestTooManyRequests) {
+		code = http.StatusTooManyRequests
 	}
 	http.Error(w, status.Convert(err).Message(), code)
 }

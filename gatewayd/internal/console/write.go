@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // writeTimeout limits a write, including the upload of its value.
@@ -55,12 +56,14 @@ func (c *Console) put(ctx context.Context, r *http.Request) (writeResult, error)
 	body := flow.NewBody(ctx, r.Body, c.ValueBytesMax)
 	defer body.Release()
 	value, err := io.ReadAll(io.LimitReader(body, c.ValueBytesMax+1))
+	if errors.Is(err, errs.ErrRequestTooManyRequests) {
+		return writeResult{}, err
+	}
 	if err != nil {
 		return writeResult{}, badRequest("the value did not arrive completely")
 	}
 	if int64(len(value)) > c.ValueBytesMax {
-		// An unread body resets the connection before the client has the error. The server's deadline for bodies ends the copy.
-		_, _ = io.Copy(io.Discard, r.Body)
+		discard(r)
 		return writeResult{}, writeError(rpctypes.ErrGRPCRequestTooLarge)
 	}
 	put := &pb.PutRequest{Key: seen.key, Value: value, IgnoreLease: seen.revision > 0}

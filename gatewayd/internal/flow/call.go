@@ -53,7 +53,7 @@ type method struct {
 // methodOf returns the description of a gRPC method or of the path of a JSON request.
 func methodOf(name string) method {
 	switch name {
-	case pb.Watch_Watch_FullMethodName, "/v3/watch":
+	case pb.Watch_Watch_FullMethodName, "/v3/watch", "/api/events":
 		return method{kind: streams, bytes: streamBytes, manyRequests: true}
 	case pb.Lease_LeaseKeepAlive_FullMethodName, "/v3/lease/keepalive":
 		return method{kind: streams, bytes: streamBytes, manyRequests: true, essential: true}
@@ -67,6 +67,9 @@ func methodOf(name string) method {
 	}
 	return method{kind: calls, bytes: callBytes, essential: true}
 }
+
+// HasManyRequests reports whether the client of a JSON route may send further requests after the first.
+func HasManyRequests(path string) bool { return methodOf(path).manyRequests }
 
 // Call is the part of one gRPC call or JSON request in a Budget. It is safe for concurrent use. A nil Call, and one without
 // a Budget, has no limit.

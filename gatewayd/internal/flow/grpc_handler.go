@@ -158,7 +158,7 @@ func (b *Budget) ServeStream(stream grpc.ServerStream, serve func(grpc.ServerStr
 type countedStream struct {
 	grpc.ServerStream
 	ctx    context.Context
-	call   *Call     // nil for a stream of a lock, an election or the console, because nothing reports its deliveries
+	call   *Call     // nil for a stream of a lock or an election, because nothing reports its deliveries
 	wire   *grpcCall // nil for a stream of the gateway to itself
 	copies Copies
 	next   batch // the messages that are not counted yet

@@ -23,8 +23,8 @@ const (
 	DiscardBytesMax = 1 << 30
 )
 
-// ServeJSON counts a JSON request while next serves it, or returns the error with which the caller must refuse it. A read
-// of the body can fail with that error too. next must make its gRPC call with the context of Forward.
+// ServeJSON counts a request to the JSON API or the console while next serves it, or returns the error with which the caller
+// must refuse it. A read of the body can fail with that error too. next must make its gRPC calls with the context of Forward.
 func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) error {
 	ctx := r.Context()
 	control := listener.ConnOf(ctx)
@@ -46,7 +46,7 @@ func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) er
 	b.requests.Store(c.requestID, c)
 	defer b.requests.Delete(c.requestID)
 	r = r.WithContext(context.WithValue(ctx, callKey{}, c))
-	if !c.method.manyRequests && r.ContentLength != 0 { // a WebSocket has no length, and its handler needs its own body
+	if !c.method.manyRequests && r.ContentLength != 0 {
 		r.Body = &jsonBody{ReadCloser: r.Body, call: c, request: r}
 	}
 	next(&jsonWriter{ResponseWriter: w, call: c}, r)

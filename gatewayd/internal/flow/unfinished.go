@@ -26,7 +26,7 @@ const (
 // connections first. A connection within intakeAllowanceBytes is never closed.
 //
 // A Budget delays or refuses most requests before they reach that limit. It does not cover senders that have lost their
-// turn, the messages of streams and WebSockets, and callers of Hold.
+// turn, the messages of streams, and callers of Hold.
 type Unfinished struct {
 	BytesMax int64
 	// Budget is nil if the process has no memory budget.

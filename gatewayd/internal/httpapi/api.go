@@ -68,7 +68,7 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 			mux.ServeHTTP(w, r)
 		}
 	}
-	return sockets{budgeted(mux, route), c.BodyBytesMax}, nil
+	return sockets{plain: budgeted(mux, route), upgraded: budgeted(mux, withLastLine(route)), bytesMax: c.BodyBytesMax}, nil
 }
 
 // budgeted passes the requests for which the memory budget has room to next, and refuses the others. It closes their HTTP/1

@@ -139,7 +139,7 @@ func FuzzSocket(f *testing.F) {
 		}
 		var got []byte
 		var token string
-		sockets{http.HandlerFunc(func(_ http.ResponseWriter, post *http.Request) {
+		sockets{nil, http.HandlerFunc(func(_ http.ResponseWriter, post *http.Request) {
 			got, _ = io.ReadAll(post.Body) // what came is judged
 			token = strings.TrimPrefix(post.Header.Get("Authorization"), "Bearer ")
 		}), int64(limit)}.ServeHTTP(hijackable{httptest.NewRecorder(), append(sent, rest...)}, r)

@@ -14,8 +14,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -81,25 +79,16 @@ func NewMetrics(d Deps) http.Handler {
 // scrapeBytes estimates the gathered metrics and the gzip compressor, which a scrape holds until its client has read them.
 const scrapeBytes = 3 << 19
 
-// A scrape waits while scrapesMax others have run for less than scrapeTurnMax. A client that does not read blocks no other.
-const (
-	scrapesMax    = 4
-	scrapeTurnMax = time.Second
-)
-
 // handleRest adds the health checks and the metrics.
 func handleRest(mux *http.ServeMux, d Deps) {
 	checks{d.Health}.handle(mux)
-	scrapes := make(chan struct{}, scrapesMax)
+	scrapes := flow.NewSlots()
 	mux.HandleFunc("/metrics", func(w http.ResponseWriter, r *http.Request) {
-		select {
-		case scrapes <- struct{}{}:
-		case <-r.Context().Done():
-			return
+		release, err := scrapes.Take(r.Context())
+		if err != nil {
+			return // the client has left
 		}
-		endTurn := sync.OnceFunc(func() { <-scrapes })
-		defer endTurn()
-		defer time.AfterFunc(scrapeTurnMax, endTurn).Stop()
+		defer release()
 		defer flow.Hold(r.Context(), scrapeBytes)()
 		d.Metrics.ServeHTTP(w, r)
 	})

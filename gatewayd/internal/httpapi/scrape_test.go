@@ -29,7 +29,7 @@ func TestScrapesTakeTurnsButBlockNobody(t *testing.T) {
 		synctest.Wait()
 		first := begun.Load()
 		time.Sleep(time.Minute)
-		if first != scrapesMax || begun.Load() != 20 {
+		if first != 4 || begun.Load() != 20 {
 			t.Errorf("%d scrapes began at once, and %d within a minute", first, begun.Load())
 		}
 	})

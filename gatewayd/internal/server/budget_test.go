@@ -280,7 +280,11 @@ func TestSlowUploadsLetOthersPass(t *testing.T) {
 func TestWatchersBeyondTheBudgetAreRefused(t *testing.T) {
 	onEachPath(t, func(t *testing.T, g *budgeted) {
 		c := g.client()
-		for _, key := range [][]byte{randomValue(300 << 10), []byte("k")} {
+		long := randomValue(300 << 10)
+		if g.path.socket { // the body never ends, so its decoder's buffer would reach the limit on unfinished requests first
+			long = long[:10<<10]
+		}
+		for _, key := range [][]byte{long, []byte("k")} {
 			var refusal error
 			for created := 0; refusal == nil; created++ {
 				if created*(len(key)+32<<10) > budgetBytes {

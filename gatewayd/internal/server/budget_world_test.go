@@ -19,6 +19,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gorilla/websocket"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -34,6 +35,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/console"
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
@@ -51,8 +53,8 @@ const (
 
 // path is a way into the gateway.
 type path struct {
-	protocols           []string // nil without TLS
-	json, unsized, gzip bool
+	protocols                   []string // nil without TLS
+	json, unsized, socket, gzip bool
 }
 
 var paths = map[string]path{
@@ -61,11 +63,12 @@ var paths = map[string]path{
 	"relayed gRPC":          {protocols: []string{"h2", "http/1.1"}},
 	"JSON":                  {json: true},
 	"JSON without a length": {json: true, unsized: true},
+	"WebSocket":             {json: true, socket: true},
 	"JSON over HTTP/2":      {json: true, protocols: []string{"h2", "http/1.1"}},
 }
 
-// budgeted is a gateway with a small budget and a real watch hub. Its puts and transactions wait until release is closed.
-// A put of the key "now" does not.
+// budgeted is a gateway with a small budget and a real watch hub. Its puts, transactions and ranges wait until release is
+// closed. A put of the key "now" does not. The console shares its port.
 type budgeted struct {
 	t        *testing.T
 	path     path
@@ -80,8 +83,10 @@ type budgeted struct {
 	revisions []*buspb.Revision // from revision 1
 }
 
-// onEachPath runs a test in simulated time. Afterwards all memory must be released.
-func onEachPath(t *testing.T, test func(t *testing.T, g *budgeted)) {
+func onEachPath(t *testing.T, test func(t *testing.T, g *budgeted)) { onPaths(t, paths, test) }
+
+// onPaths runs a test in simulated time. Afterwards all memory must be released.
+func onPaths(t *testing.T, paths map[string]path, test func(t *testing.T, g *budgeted)) {
 	// The race detector crashes if simulated timers fire on several threads (golang/go#78156).
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for name, p := range paths {
@@ -132,6 +137,11 @@ func (g *budgeted) start() {
 		codec.Unary("etcdserverpb.KV", "Txn", func(ctx context.Context, _ *codec.Request[pb.TxnRequest, *pb.TxnRequest]) (*codec.Response, error) {
 			return g.serve(ctx, true)
 		}),
+		codec.Unary("etcdserverpb.KV", "Range", func(ctx context.Context, _ *codec.Request[pb.RangeRequest, *pb.RangeRequest]) (*codec.Response, error) {
+			_, _ = g.serve(ctx, true) // never fails
+			encoded, err := proto.Marshal(&pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: randomValue(mib / 4)}}})
+			return &codec.Response{Parts: [][]byte{encoded}}, err
+		}),
 	}, nil), g)
 	limits := watch.DefaultConfig()
 	limits.RingBytesMax = mib
@@ -144,7 +154,10 @@ func (g *budgeted) start() {
 		Conn: s.Conn(), Health: &health.Checks{}, Unsent: &flow.Unsent{BytesMax: mib}, NamesUsers: func() bool { return false },
 	})
 	g.must(err)
-	s.Route(api, nil, nil)
+	routes := http.NewServeMux()
+	routes.Handle("/", api)
+	routes.Handle("/api/", console.New(console.Config{Writes: true, ValueBytesMax: mib}, console.Deps{Conn: s.Conn()}))
+	s.Route(routes, nil, nil)
 	run(g.t, s)
 	ctx, cancel := context.WithCancel(context.Background())
 	g.t.Cleanup(cancel)
@@ -289,6 +302,9 @@ func (c *client) post(route string, m proto.Message) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.path.socket {
+		return c.postInSocket(route, text)
+	}
 	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, "http://localhost/v3/"+route, bytes.NewReader(text))
 	if err != nil {
 		return nil, err
@@ -313,6 +329,35 @@ func (c *client) post(route string, m proto.Message) (io.ReadCloser, error) {
 		return nil, fmt.Errorf("%s: %w", response.Status, err)
 	}
 	return nil, status.Error(failure.Code, failure.Message)
+}
+
+// postInSocket is post for a WebSocket. The gateway must read the whole request, even if it refuses it.
+func (c *client) postInSocket(route string, text []byte) (io.ReadCloser, error) {
+	dialer := websocket.Dialer{NetDialContext: c.http.Transport.(*http.Transport).DialContext}
+	conn, response, err := dialer.Dial("ws://localhost/v3/"+route, nil)
+	if err != nil {
+		return nil, err
+	}
+	response.Body.Close()
+	written := make(chan error, 1)
+	go func() { written <- conn.WriteMessage(websocket.TextMessage, text) }()
+	_, first, err := conn.ReadMessage()
+	var failure struct {
+		Code    codes.Code
+		Message string
+	}
+	err = errors.Join(<-written, err, json.Unmarshal(first, &failure))
+	if err == nil {
+		err = status.Error(failure.Code, failure.Message)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.MultiReader(bytes.NewReader(first), websocket.JoinMessages(conn, "\n")), conn}, nil
 }
 
 func (c *client) call(method, route string, m proto.Message) error {
