@@ -84,6 +84,7 @@ func wire(c Config, d Deps, directory *cluster.Directory, listeners *server.List
 	})
 	binding := identity.NewBinding(selector, edge, b.reader, c.ElectionTimeout)
 	stores := feed.NewStores(directory, binding.Member, b.session.Attached)
+	edge.StoreReaches = stores.Reaches
 	s := newServices(c, d, b, edge, binding, stores, listeners.Budget())
 	s.load.Counts = func() (int64, int64) { return listeners.ClientConns(), s.watch.Watchers() }
 	s.auth.Clients = listeners.ClientConns
@@ -239,8 +240,7 @@ func newServices(c Config, d Deps, b backend, edge *rpc.Edge, binding *identity.
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Cache: s.cache, Unsent: s.unsent,
 		WindowBytes:   b.session.WindowBytes,
 		WaitCompacted: stores.WaitCompacted, Compacted: s.watch.Compacted, Callers: s.auth,
-		StoreReaches: stores.Reaches,
-		Supports:     func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
+		Supports: func(protocol uint32) bool { return b.directory.View().Supports(protocol) },
 	})
 	s.lease = lease.New(lease.Deps{
 		Edge: edge, Session: b.proposals, Index: b.indexes, Reader: b.reader, Renewer: b.renewer,

@@ -4,7 +4,7 @@
 // Feed reads applied batches through a bus.Reader, which orders them and fetches missing batches from a store.
 // Without a bus, the Feed follows a store directly. Stores opens the Follow, History and WaitCompacted requests,
 // and tries the stores in the order that the cluster directory gives. Stores also checks whether any store can serve
-// an overdue read (floor.go).
+// an overdue request (floor.go).
 //
 // # Invariants
 //

@@ -26,7 +26,7 @@ func (s *Stores) Reaches(ctx context.Context, floor store.Floor) bool {
 	return reaches
 }
 
-// reachesAt is Reaches for the store of one member.
+// reachesAt is Reaches for the store of one member. It also compares the indexes, because the floor's term may be unknown.
 func (s *Stores) reachesAt(ctx context.Context, member uint64, floor store.Floor) bool {
 	stored, err := s.directory.Store(member)
 	if err != nil {
@@ -36,7 +36,8 @@ func (s *Stores) reachesAt(ctx context.Context, member uint64, floor store.Floor
 	if err != nil {
 		return false
 	}
-	if !logid.FromProto(status.Applied).Before(floor.Position()) {
+	applied := logid.FromProto(status.Applied)
+	if !applied.Before(floor.Position()) && applied.Index >= floor.Index {
 		return hasReached(status, floor)
 	}
 	consensusd, err := s.directory.Consensus(member)

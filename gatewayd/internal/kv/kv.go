@@ -17,7 +17,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -45,8 +44,6 @@ type Deps struct {
 	WaitCompacted func(ctx context.Context, revision int64) error
 	// Compacted, unless nil, is told of a compaction before its client is.
 	Compacted func(ctx context.Context, revision int64) error
-	// StoreReaches reports whether a store that responds has reached a floor, or is about to apply its log entry.
-	StoreReaches func(context.Context, store.Floor) bool
 	// Cache serves reads without a store. It may be nil.
 	Cache *cache.Cache
 	// Unsent counts the responses that clients have not read.
@@ -147,26 +144,11 @@ func (s *Server) tooLarge(body []byte) bool {
 // a length.
 const commandOverheadBytes = 2 + 1 + 4
 
-// readStore serves a client's read at a store. As in etcd, the store may take as long as the client waits. After each
-// request timeout, the read times out if no store can serve it.
+// readStore serves a client's read at a store. The read times out only if no store can serve it.
 func (s *Server) readStore(ctx context.Context, kind storepb.ReadRequest_Kind, body []byte, floor store.Floor) (store.Result, error) {
-	watched, cancel := context.WithCancel(ctx)
+	watched, cancel := s.Edge.WhileServable(ctx, floor)
 	defer cancel()
-	watchdog := time.AfterFunc(s.Edge.RequestTimeout(), func() {
-		for watched.Err() == nil && s.canServe(watched, floor) {
-			_ = clock.Sleep(watched, s.Edge.RequestTimeout()) // it fails only if watched has ended
-		}
-		cancel()
-	})
-	defer watchdog.Stop()
 	return s.Reader.Read(watched, rpc.Read(ctx, kind, body), floor)
-}
-
-// canServe reports whether a store confirms within the request timeout that it reaches floor.
-func (s *Server) canServe(ctx context.Context, floor store.Floor) bool {
-	limited, cancel := s.Edge.Limit(ctx)
-	defer cancel()
-	return s.StoreReaches(limited, floor)
 }
 
 // floor returns the position and the revision that a read must have reached. A detached gateway requires neither for a

@@ -125,6 +125,7 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 		Identity:  rpc.Identity{ClusterID: 0xc1, MemberID: 0xe1},
 		Directory: directory{}, RequestTimeout: requestTimeout, ElectionTimeout: time.Second, Metrics: rpc.NewMetrics(nil, false),
 	})
+	g.edge.StoreReaches = func(context.Context, store.Floor) bool { return true }
 	g.cache = cache.New(cache.Config{Bytes: 1 << 20, Preload: true}, cache.Deps{
 		Reader: g.circle, Log: slog.New(slog.DiscardHandler), MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 	})
@@ -135,7 +136,6 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: callers,
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		WindowBytes:   func() int { return int(g.windowBytes.Load()) },
-		StoreReaches:  func(context.Context, store.Floor) bool { return true },
 		Supports:      func(protocol uint32) bool { return g.members.Load().Supports(protocol) },
 	}).Register(server)
 	lis, err := net.Listen("tcp", "127.0.0.1:0")

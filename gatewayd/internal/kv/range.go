@@ -145,7 +145,7 @@ func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, f
 	go func() {
 		for seen := int64(0); clock.Sleep(ctx, s.Edge.RequestTimeout()) == nil; {
 			now := steps.Load()
-			if now == seen && now%2 == 0 && !s.canServe(ctx, floor) && steps.Load() == now {
+			if now == seen && now%2 == 0 && !s.Edge.CanServe(ctx, floor) && steps.Load() == now {
 				cancel()
 			}
 			seen = now

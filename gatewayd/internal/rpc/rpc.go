@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/store"
 )
 
 // Directory is who leads, and when that changes.
@@ -47,6 +48,9 @@ type Edge struct {
 	// CheckCaller authenticates the caller of a method and returns the context for the handler.
 	// Set it before the first call; nil accepts every caller.
 	CheckCaller func(ctx context.Context, method string) (context.Context, error)
+	// StoreReaches reports whether a store that responds has reached a floor, or is about to apply its log entry.
+	// Set it before the first call.
+	StoreReaches func(context.Context, store.Floor) bool
 	// Observers receive each finished request. Set them before the first call.
 	Observers []request.Observer
 
