@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -28,13 +29,16 @@ func (p *Proposals) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// readFirst makes a linearizable read that no alarm and no permission check refuses. It fails when a later term begins,
-// because a rollback of disks may have removed the entry of its read index. No store would ever reach that position.
+// readFirst makes a linearizable read that no alarm and no permission check refuses, and records the read's floor for
+// FirstRevision. It fails when a later term begins, because a rollback of disks may have removed the entry of its read
+// index. No store would ever reach that position.
 func (p *Proposals) readFirst(ctx context.Context) (store.Result, error) {
 	at, term, err := p.index.Wait(ctx)
 	if err != nil {
 		return store.Result{}, err
 	}
+	floor := store.FloorAt(at, 0)
+	p.quorum.firstFloor.Store(&floor)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -48,7 +52,7 @@ func (p *Proposals) readFirst(ctx context.Context) (store.Result, error) {
 			}
 		}
 	}()
-	return p.reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, store.FloorAt(at, 0))
+	return p.reader.Read(ctx, &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS}, floor)
 }
 
 // awaitFirst is AwaitLeader that also waits for the first revision, all within one request timeout.
@@ -73,9 +77,21 @@ func (q *Quorum) awaitFirst(ctx context.Context) error {
 
 // FirstRevision waits for the gateway's first revision, however long the stores take to replay their logs. It returns 0 if
 // ctx ends, if the gateway is cut off, or if the members have elected no leader for three election timeouts.
+//
+// After each request timeout, it also returns 0 if the gateway has no read index, or if no store can serve that index. The
+// next call then checks at once, because a stream creates its watchers one after another.
 func (e *Edge) FirstRevision(ctx context.Context) int64 {
 	q := e.config.Quorum
-	for q.first.Load() == 0 && ctx.Err() == nil && !q.cutOff() && !e.leaderOverdue.Load() {
+	for checked := time.Now(); q.first.Load() == 0 && ctx.Err() == nil && !q.cutOff() && !e.leaderOverdue.Load(); {
+		if e.firstUnservable.Load() || time.Since(checked) >= q.limit {
+			floor := q.firstFloor.Load()
+			unservable := floor == nil || !e.CanServe(ctx, *floor)
+			e.firstUnservable.Store(unservable && ctx.Err() == nil)
+			if unservable {
+				break
+			}
+			checked = time.Now()
+		}
 		_ = clock.SleepOrWake(ctx, q.election/10, q.confirmed) // the loop checks ctx
 	}
 	return q.first.Load()

@@ -44,3 +44,29 @@ func TestFirstRevisionIsReadAfterARollback(t *testing.T) {
 		}
 	})
 }
+
+func TestFirstRevisionWaitsOnlyWhileAStoreCanServeIt(t *testing.T) {
+	const requestTimeout = 7 * time.Second
+	const replay = time.Minute
+	synctest.Test(t, func(t *testing.T) {
+		c := rolledBack{newDirectory(1, 1)}
+		quorum := rpc.NewQuorum(c, time.Second, requestTimeout)
+		edge := rpc.New(rpc.Config{Directory: c, Quorum: quorum, RequestTimeout: requestTimeout, Metrics: rpc.NewMetrics(nil, false)})
+		go func() { _ = rpc.NewProposals(nil, quorum, c, c).Run(t.Context()) }()
+		expect := func(reaches bool, revision int64, wait time.Duration) {
+			t.Helper()
+			edge.StoreReaches = func(_ context.Context, floor store.Floor) bool { return reaches && floor.Index == 10 }
+			ctx, cancel := context.WithTimeout(t.Context(), 2*replay)
+			defer cancel()
+			began := time.Now()
+			got := edge.FirstRevision(ctx)
+			if got != revision || time.Since(began).Truncate(time.Second) != wait {
+				t.Errorf("got revision %d after %v, want %d after %v", got, time.Since(began), revision, wait)
+			}
+		}
+		expect(false, 0, requestTimeout)
+		expect(false, 0, 0)
+		time.AfterFunc(replay, func() { c.set(1, 2) })
+		expect(true, 5, replay)
+	})
+}

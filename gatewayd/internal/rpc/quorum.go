@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/store"
 )
 
 // Quorum holds the requests that need a leader while none can be reached.
@@ -34,6 +35,8 @@ type Quorum struct {
 	// first is the gateway's first revision (first.go), or 0. confirmed is closed once first is set.
 	first     atomic.Int64
 	confirmed chan struct{}
+	// firstFloor is the floor of the latest read of the first revision, or nil before the first read index.
+	firstFloor atomic.Pointer[store.Floor]
 }
 
 // NewQuorum returns a Quorum. Run must run beside it.

@@ -61,6 +61,8 @@ type Edge struct {
 	directory Directory
 	// leaderOverdue is true once the streams that require a leader have been ended, until a leader is known.
 	leaderOverdue atomic.Bool
+	// firstUnservable is true if the last check found no store that can serve the first revision.
+	firstUnservable atomic.Bool
 }
 
 // New returns an Edge; Watch must run beside it.
