@@ -138,6 +138,35 @@ func watchDuringReplay(t *testing.T, request requestWatchers, withAuth, compact 
 	}
 }
 
+func TestNewWatcherOutwaitsAReplayOfManyRequestTimeouts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &testCluster{bubble: true}
+		c.stallStores(t)() // opens the store's stream so that it can be stalled later
+		c.start(t, 1)
+		old := c.gateway(t, nil)
+		ctx := testContext(t)
+		put := func(value string) error {
+			return errorOf(etcdserverpb.NewKVClient(old.conn(t)).Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k"), Value: []byte(value)}))
+		}
+		check(t, put("first")) // opens the session
+		endReplay := c.stallStores(t)
+		_ = put("old") // the put is committed, and times out
+		g := c.startGateway(t, func(c *gatewayd.Config) {
+			c.Name = "gateway-2"
+			c.RequestTimeout = shortTimeout
+		})
+		time.AfterFunc(slowStore, endReplay)
+		watch := openWatch(t, ctx, g.conn(t), 0)
+		_ = put("new") // the event shows the result
+		response, err := watch.Recv()
+		check(t, err)
+		got := string(response.Events[0].Kv.Value)
+		if got != "new" {
+			t.Errorf("the first event has the value %q, which was committed before the gateway's start", got)
+		}
+	})
+}
+
 func TestNewGatewayWithoutAQuorumCreatesWatchers(t *testing.T) {
 	for name, test := range map[string]struct {
 		loseQuorum func(*testCluster, *gateway)

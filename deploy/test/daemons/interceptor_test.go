@@ -2,6 +2,7 @@ package daemons
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -38,7 +39,12 @@ type interceptor struct {
 	streams []*interceptedStream
 }
 
-// block fails the calls whose name contains pattern, and cancels such streams. It replaces the previous pattern.
+// matches reports whether the name of a call contains one of the alternatives of pattern, which "|" separates.
+func matches(name, pattern string) bool {
+	return slices.ContainsFunc(strings.Split(pattern, "|"), func(part string) bool { return strings.Contains(name, part) })
+}
+
+// block fails the calls that match pattern, and cancels such streams. It replaces the previous pattern.
 func (i *interceptor) block(pattern string, err error) {
 	i.mu.Lock()
 	i.pattern, i.err = pattern, err
@@ -48,12 +54,12 @@ func (i *interceptor) block(pattern string, err error) {
 	}
 }
 
-// interrupt cancels the streams whose name contains pattern.
+// interrupt cancels the streams that match pattern.
 func (i *interceptor) interrupt(pattern string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	for _, s := range i.streams {
-		if strings.Contains(s.name, pattern) {
+		if matches(s.name, pattern) {
 			s.cancel()
 		}
 	}
@@ -74,7 +80,7 @@ func (i *interceptor) notify(message any) {
 func (i *interceptor) admit(name string, stream ...*interceptedStream) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if i.err != nil && strings.Contains(name, i.pattern) {
+	if i.err != nil && matches(name, i.pattern) {
 		return i.err
 	}
 	i.streams = append(i.streams, stream...)

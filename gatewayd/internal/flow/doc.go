@@ -55,7 +55,7 @@
 //	the read index                            rpc.ReadIndexes             the request timeout
 //	admission of several keys                 kv.Server.admit             5 min
 //	a cache that is behind the read index     cache                       10 ms, then a store serves the read
-//	the store                                 kv.Server.readStore         none while a store can serve it; else 1 to 2 request timeouts
+//	the store                                 rpc.Edge.WhileServable      none while a store can serve it; else 1 to 2 request timeouts
 //	one of the connection's 8 RangeStreams    kv.Server.streamChunks      5 min
 //	room for a RangeStream, with a Budget     Claim.Wait                  5 min
 //	admission of a scan, or of each chunk     kv.Server.admit             5 min
@@ -65,14 +65,18 @@
 // Other calls:
 //
 //	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
-//	a new watcher, for the first revision     rpc.Edge.FirstRevision      none with a leader; else 3 election timeouts
+//	a new watcher, for the first revision     rpc.Edge.FirstRevision      as for a read's store; 3 election timeouts without a leader
 //	a watcher, for room for its events        watch.Hub.feedStarved       none; the Budget closes stalled connections
 //	a revision that does not fit in memory    Call.ReadAhead              none; the Budget closes stalled connections
 //	a resumed watcher, for its note           watch                       5 s
 //	a keep-alive, for the primary lessor      lease.Renewer               the request timeout
-//	a physical compaction                     kv.Server                   none
+//	a physical compaction                     kv.Server.compact           as for a read's store
 //	Lock and Campaign                         locks                       none
+//	Snapshot and hashes, for a current store  maintenance.Server.catchUp  the request timeout; no wait without a leader
+//	the chunks of a snapshot                  maintenance                 none while the connection to the store lives
 //	Hash and HashKV                           maintenance                 15 min
+//	Status                                    maintenance                 1 s
+//	Defragment                                rpc.Edge.Limit              the request timeout
 //	leases, members, alarms and MoveLeader    rpc.Edge.Limit              the request timeout
 //
 // After the handler:
