@@ -9,76 +9,76 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
 
-// Holds reports whether all comparisons of a transaction are true. If src has a method WithoutValues() Source, the
-// comparisons that need no values read its result.
-func Holds(src Source, all []*etcdserverpb.Compare) (bool, error) {
-	for _, c := range all {
-		ok, err := holds(src, c)
-		if err != nil || !ok {
-			return false, err
-		}
+// The cost of a comparison is measured in steps. Each key of a range is one step.
+const (
+	rangeSteps        = 32 // for the start of a walk
+	valueBytesPerStep = 512
+)
+
+// valueSteps returns the additional cost of reading a key's value, if a comparison needs that value.
+func valueSteps(c *etcdserverpb.Compare, it *keyspace.Item) int {
+	if c.GetTarget() != etcdserverpb.Compare_VALUE {
+		return 0
 	}
-	return true, nil
+	return len(it.Value) / valueBytesPerStep
 }
 
-// holds reports whether a comparison is true for every key of its range. An empty range counts as one missing key.
-func holds(src Source, c *etcdserverpb.Compare) (bool, error) {
-	if s, ok := src.(interface{ WithoutValues() Source }); ok && c.GetTarget() != etcdserverpb.Compare_VALUE {
-		src = s.WithoutValues()
-	}
+// holds reports whether a comparison is true for every key of its range, and what it cost to find out. An empty range
+// counts as one missing key.
+func holds(src Source, c *etcdserverpb.Compare) (ok bool, steps int, err error) {
 	lo, hi, single := Bounds(c.GetKey(), c.GetRangeEnd())
 	if single {
 		it, err := src.Get(lo)
-		return err == nil && holdsFor(c, &it), err
+		return err == nil && holdsFor(c, &it), valueSteps(c, &it), err
 	}
-	found, all := false, true
-	err := src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
-		found = true
+	walked := 0
+	all := holdsFor(c, &keyspace.Item{})
+	err = src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
+		walked += 1 + valueSteps(c, it)
 		all = holdsFor(c, it)
 		return all
 	})
-	if err == nil && !found {
-		return holdsFor(c, &keyspace.Item{}), nil
-	}
-	return all, err
+	return all, rangeSteps + walked, err
 }
 
-// holdsFor compares one key; a missing one has zeroes, and never a value.
+// holdsFor evaluates a comparison for one key. A missing key has zeroes, and fails every comparison of its value.
 func holdsFor(c *etcdserverpb.Compare, it *keyspace.Item) bool {
-	var order int
-	switch c.Target {
-	case etcdserverpb.Compare_VALUE:
-		if !it.Exists() {
-			return false
-		}
-		order = bytes.Compare(it.Value, c.GetValue())
-	case etcdserverpb.Compare_CREATE:
-		order = cmp.Compare(it.Create, c.GetCreateRevision())
-	case etcdserverpb.Compare_MOD:
-		order = cmp.Compare(present(it, it.Mod), c.GetModRevision())
-	case etcdserverpb.Compare_VERSION:
-		order = cmp.Compare(it.Version, c.GetVersion())
-	case etcdserverpb.Compare_LEASE:
-		order = cmp.Compare(it.Lease, c.GetLease())
+	switch {
+	case it.Exists():
+	case c.Target == etcdserverpb.Compare_VALUE:
+		return false
+	case c.Target == etcdserverpb.Compare_MOD:
+		it = &keyspace.Item{} // the item of a deleted key has the revision of the delete
 	}
+	sign := order(it, c)
 	switch c.Result {
 	case etcdserverpb.Compare_EQUAL:
-		return order == 0
+		return sign == 0
 	case etcdserverpb.Compare_NOT_EQUAL:
-		return order != 0
+		return sign != 0
 	case etcdserverpb.Compare_GREATER:
-		return order > 0
+		return sign > 0
 	case etcdserverpb.Compare_LESS:
-		return order < 0
+		return sign < 0
 	default:
 		return true // as etcd: an unknown operator compares nothing
 	}
 }
 
-// present hides what a deleted key's item still tells.
-func present(it *keyspace.Item, v int64) int64 {
-	if !it.Exists() {
+// order compares an item's target field with the operand of a comparison. It returns 0 for an unknown target.
+func order(it *keyspace.Item, c *etcdserverpb.Compare) int {
+	switch c.Target {
+	case etcdserverpb.Compare_VALUE:
+		return bytes.Compare(it.Value, c.GetValue())
+	case etcdserverpb.Compare_CREATE:
+		return cmp.Compare(it.Create, c.GetCreateRevision())
+	case etcdserverpb.Compare_MOD:
+		return cmp.Compare(it.Mod, c.GetModRevision())
+	case etcdserverpb.Compare_VERSION:
+		return cmp.Compare(it.Version, c.GetVersion())
+	case etcdserverpb.Compare_LEASE:
+		return cmp.Compare(it.Lease, c.GetLease())
+	default:
 		return 0
 	}
-	return v
 }

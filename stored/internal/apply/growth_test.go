@@ -79,6 +79,30 @@ func conditionalDeletes(i int) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}
 }
 
+// comparing returns nested transactions with one comparison each. The comparisons hold, and their ranges all differ.
+func comparing(c func(i int) *pb.Compare) phase {
+	return func(i int) *pb.RequestOp {
+		compare := c(i)
+		compare.Key = numbered("k", i/2)
+		compare.RangeEnd = numbered("l", i)
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Compare: []*pb.Compare{compare}}}}
+	}
+}
+
+func sameVersion(int) *pb.Compare { return &pb.Compare{TargetUnion: &pb.Compare_Version{Version: 1}} }
+
+func olderRevision(i int) *pb.Compare {
+	return &pb.Compare{Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: int64(9 + i)}}
+}
+
+func otherValue(i int) *pb.Compare {
+	return &pb.Compare{Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL, TargetUnion: &pb.Compare_Value{Value: numbered("v", i)}}
+}
+
+func unknownEnums(i int) *pb.Compare {
+	return &pb.Compare{Target: pb.Compare_CompareTarget(9 + i), Result: pb.Compare_CompareResult(-1 - i)}
+}
+
 func alternating(phases ...phase) phase {
 	return func(i int) *pb.RequestOp { return phases[i%len(phases)](i / len(phases)) }
 }
@@ -106,6 +130,11 @@ var mixes = map[string][]phase{
 	"short deletes and counts":   {shortDeletes, counts},
 	"growing deletes":            {growingDeletes},
 	"full deletes and their use": {fullDeletes, puts("k", 0), lists("k", 1)},
+
+	"comparisons of versions":  {comparing(sameVersion)},
+	"comparisons of revisions": {comparing(olderRevision)},
+	"comparisons of values":    {comparing(otherValue)},
+	"unknown comparisons":      {comparing(unknownEnums)},
 }
 
 // TestMix applies one mix for a user who is not root, and builds the response.

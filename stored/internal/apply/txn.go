@@ -57,15 +57,16 @@ func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 		return refused(rpctypes.ErrGRPCNoSpace)
 	}
 	t := txn{m: m, src: present{m}, v2: id == logpb.Command_TXN_V2}
-	choices, err := mvcc.Choose(t.src, &req)
+	choices, err := kv.AppendChoices(make([]bool, 0, 8), t.src, &req)
 	if err != nil {
 		return result{}, err
 	}
-	if reason, err := t.check(&req, choices); err != nil || reason != nil {
+	reason, err := t.check(&req, &path{choices})
+	if err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
 	m.write.begin()
-	response, reason, err := t.gather(&req, choices)
+	response, reason, err := t.gather(&req, &path{choices})
 	if err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
@@ -85,10 +86,23 @@ func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 	return result{lazy: lazy}, nil
 }
 
-// check validates the operations of the chosen branches, in order.
-func (t *txn) check(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (reason, err error) {
-	nested := c.Nested
-	for _, op := range c.Branch(req) {
+// path has the results of kv.AppendChoices for the transactions that a depth-first traversal has not entered yet.
+type path struct{ choices []bool }
+
+// enter returns the chosen branch of the next transaction.
+func (p *path) enter(req *etcdserverpb.TxnRequest) (branch []*etcdserverpb.RequestOp, succeeded bool) {
+	succeeded = p.choices[0]
+	p.choices = p.choices[1:]
+	if succeeded {
+		return req.GetSuccess(), true
+	}
+	return req.GetFailure(), false
+}
+
+// check returns why the first invalid operation of the chosen branches is refused, or nil.
+func (t *txn) check(req *etcdserverpb.TxnRequest, p *path) (reason, err error) {
+	branch, _ := p.enter(req)
+	for _, op := range branch {
 		switch r := op.GetRequest().(type) {
 		case *etcdserverpb.RequestOp_RequestRange:
 			reason = t.checkRange(r.RequestRange)
@@ -100,8 +114,7 @@ func (t *txn) check(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (reason, err 
 				reason = rpctypes.ErrGRPCEmptyKey
 			}
 		case *etcdserverpb.RequestOp_RequestTxn:
-			reason, err = t.check(r.RequestTxn, nested[0])
-			nested = nested[1:]
+			reason, err = t.check(r.RequestTxn, p)
 		}
 		if reason != nil || err != nil {
 			return reason, err
@@ -120,9 +133,9 @@ func (t *txn) checkRange(req *etcdserverpb.RangeRequest) error {
 }
 
 // gather runs the operations of the chosen branches. It writes nothing, so it may still refuse the transaction.
-func (t *txn) gather(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (_ *txnResponse, reason, err error) {
-	branch, nested := c.Branch(req), c.Nested
-	response := &txnResponse{succeeded: c.Succeeded, ops: make([]opResponse, len(branch))}
+func (t *txn) gather(req *etcdserverpb.TxnRequest, p *path) (_ *txnResponse, reason, err error) {
+	branch, succeeded := p.enter(req)
+	response := &txnResponse{succeeded: succeeded, ops: make([]opResponse, len(branch))}
 	t.bytes += opOverheadBytes * (1 + len(branch))
 	for i, op := range branch {
 		o := &response.ops[i]
@@ -141,8 +154,7 @@ func (t *txn) gather(req *etcdserverpb.TxnRequest, c *mvcc.Choices) (_ *txnRespo
 			reason, err = t.gatherDelete(o, r.RequestDeleteRange)
 		case *etcdserverpb.RequestOp_RequestTxn:
 			o.kind = fieldOpTxn
-			o.txn, reason, err = t.gather(r.RequestTxn, nested[0])
-			nested = nested[1:]
+			o.txn, reason, err = t.gather(r.RequestTxn, p)
 		}
 		if reason != nil || err != nil {
 			return nil, reason, err
