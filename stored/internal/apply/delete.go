@@ -16,12 +16,12 @@ import (
 type walk func(each func(*keyspace.Item) bool) error
 
 // walkOf returns the walk over the keys of a delete that exist in src after the changes in over. The walk reads these
-// changes through index.
+// changes through index, and skips the spans that index hides.
 func walkOf(req *etcdserverpb.DeleteRangeRequest, src kv.Source, over []change, index *overlay) walk {
 	lo, hi, single := kv.Bounds(req.Key, req.RangeEnd)
 	return func(each func(*keyspace.Item) bool) error {
 		src := src
-		if len(over) > 0 {
+		if len(over) > 0 || index.hidden.ends.Len() > 0 {
 			src = &overlaid{overlay: index, base: src, over: over}
 		}
 		if !single {

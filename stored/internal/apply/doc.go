@@ -54,7 +54,8 @@
 // # Cost of a transaction
 //
 // An operation finds the earlier changes of its transaction in an index (overlay.go). Its cost grows with the keys
-// that exist in its range, but only logarithmically with the number of other operations.
+// that exist in its range, but only logarithmically with the number of other operations. The counts of a
+// response share their work (tally.go), and so do the comparisons (kv.AppendChoices).
 //
 // # Goroutines
 //

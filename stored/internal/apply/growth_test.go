@@ -103,6 +103,13 @@ func unknownEnums(i int) *pb.Compare {
 	return &pb.Compare{Target: pb.Compare_CompareTarget(9 + i), Result: pb.Compare_CompareResult(-1 - i)}
 }
 
+// sparse applies an operation to every second key.
+func sparse(op phase) phase { return func(i int) *pb.RequestOp { return op(2 * i) } }
+
+func shortCounts(i int) *pb.RequestOp {
+	return rangeOp(&pb.RangeRequest{Key: numbered("k", i), RangeEnd: append(numbered("k", i), 'z'), CountOnly: true})
+}
+
 func alternating(phases ...phase) phase {
 	return func(i int) *pb.RequestOp { return phases[i%len(phases)](i / len(phases)) }
 }
@@ -135,6 +142,15 @@ var mixes = map[string][]phase{
 	"comparisons of revisions": {comparing(olderRevision)},
 	"comparisons of values":    {comparing(otherValue)},
 	"unknown comparisons":      {comparing(unknownEnums)},
+
+	"sparse range deletes and counts":     {sparse(shortDeletes), counts},
+	"sparse range deletes between counts": {alternating(sparse(shortDeletes), counts)},
+	"sparse empty counts and full counts": {deletes("k", 2), sparse(shortCounts), counts},
+
+	// A cold mix reads the row store, because the keyspace is not filled. A cleared mix finds the keys deleted.
+	"cold puts and counts":     {puts("n", 0), counts},
+	"cold cleared deletes":     {fullDeletes},
+	"cold cleared comparisons": {comparing(olderRevision)},
 }
 
 // TestMix applies one mix for a user who is not root, and builds the response.
@@ -151,11 +167,14 @@ func TestMix(t *testing.T) {
 		}
 		return txn
 	}
-	w := &world{t: t, complete: true, disk: rowstoretest.Memory(t).WithDefaultSizes(), next: make(map[uint64]uint64)}
+	w := &world{t: t, complete: !strings.Contains(*mixName, "cold"), disk: rowstoretest.Memory(t).WithDefaultSizes(), next: make(map[uint64]uint64)}
 	w.load()
 	w.openSession()
 	w.do(logpb.Command_LEASE_GRANT, &pb.LeaseGrantRequest{ID: 1, TTL: 5})
 	w.do(logpb.Command_TXN, transaction(puts("k", 1)))
+	if strings.Contains(*mixName, "cleared") {
+		w.do(logpb.Command_TXN, transaction(deletes("k", 1)))
+	}
 	rules := auth.New()
 	rules.Enabled = true
 	rules.Users["bob"] = &auth.User{User: &authpb.User{Name: []byte("bob"), Roles: []string{"all"}}}

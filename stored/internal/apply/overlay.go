@@ -26,12 +26,14 @@ type overlay struct {
 	// These spans merge the deletes around them, so that only the first range passes each delete.
 	hidden spanSet
 
-	// counted is the number of changes in replaced and swept. Only Count uses these three fields.
+	// counted is the number of changes in replaced and swept. Only Count uses these four fields.
 	counted int
 	// replaced has keys of the base that were put or deleted.
 	replaced btree.Map[string, int]
 	// swept has the spans of sweeps, and spans in which all keys of the base are replaced.
 	swept spanSet
+	// remaining has the counts of the base's keys that are neither swept nor replaced.
+	remaining tally
 }
 
 // index adds the changes that are not indexed yet.
@@ -161,13 +163,16 @@ func (s *overlaid) Count(lo, hi []byte) (int64, error) {
 	if s.unchanged(lo, hi) {
 		return s.base.Count(lo, hi)
 	}
-	err := s.indexReplaced()
-	if err != nil {
-		return 0, err
-	}
+	s.indexReplaced()
 	s.index(s.over)
 	span := kv.Span{Lo: string(lo), Hi: string(hi)}
-	sum := countWithin(&s.puts, span)
+	n, err := s.remaining.count(span, s.countRemaining)
+	return n + countWithin(&s.puts, span), err
+}
+
+// countRemaining counts the keys of the base that are neither swept nor replaced. It reads the base once for each gap
+// between two swept spans.
+func (s *overlaid) countRemaining(span kv.Span) (sum int64, _ error) {
 	for part, swept := range s.swept.parts(span) {
 		if swept {
 			continue
@@ -185,27 +190,23 @@ func (s *overlaid) Count(lo, hi []byte) (int64, error) {
 	return sum, nil
 }
 
-// indexReplaced brings replaced and swept up to date. The sweep of a single key counts as a delete, because Count reads
-// the base once for each gap between two swept spans.
-func (s *overlaid) indexReplaced() error {
+// indexReplaced brings replaced and swept up to date, and invalidates the counts that change.
+func (s *overlaid) indexReplaced() {
 	for ; s.counted < len(s.over); s.counted++ {
 		switch c := &s.over[s.counted]; {
 		case c.prev.Exists():
-			s.replaced.Set(string(c.key), s.counted)
-		case c.sweep == nil:
-		case c.sweep.span.Single():
-			n, err := s.base.Count([]byte(c.sweep.span.Lo), upperBound(c.sweep.span))
-			if err != nil {
-				return err
+			span := kv.SpanOf(c.key, nil)
+			s.replaced.Set(span.Lo, s.counted)
+			s.remaining.invalidate(span)
+		case c.sweep != nil:
+			for part, swept := range s.swept.parts(c.sweep.span) {
+				if !swept {
+					s.remaining.invalidate(part)
+				}
 			}
-			if n > 0 {
-				s.replaced.Set(c.sweep.span.Lo, s.counted)
-			}
-		default:
 			s.swept.add(c.sweep.span)
 		}
 	}
-	return nil
 }
 
 // countWithin returns the number of a tree's keys in a span, by two binary searches.

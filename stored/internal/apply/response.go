@@ -72,7 +72,8 @@ type pendingRange struct {
 func (t *lazyTxn) Bytes() int { return t.bytes }
 
 // Build implements outcome.Lazy. It hides the keys that the transaction has created from the start. The previous
-// revision lacks these keys, but each range would have to look them up to find that out.
+// revision lacks these keys, but each range would have to look them up to find that out. If the transaction has
+// many ranges, they also share their counts.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
 	if t.bytes > outcome.BodyBytesMax { // txn.keep has dropped items
 		return nil, errs.ErrOutcomeTooLarge
@@ -86,7 +87,28 @@ func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
 			index.hidden.add(kv.SpanOf(c.key, nil))
 		}
 	}
+	if len(t.changes) > 0 {
+		index.remaining.reset(t.appendBorders(nil))
+	}
 	return t.append(ctx, nil, t.state, index, outcome.BodyBytesMax)
+}
+
+// appendBorders appends the bounds of all ranges and sweeps. A missing upper bound becomes a border above
+// almost all keys, so that the counts of open ranges are remembered too.
+func (t *txnResponse) appendBorders(borders []string) []string {
+	const high = "\xff"
+	for i := range t.ops {
+		switch o := &t.ops[i]; {
+		case o.txn != nil:
+			borders = o.txn.appendBorders(borders)
+		case o.swept != nil:
+			borders = append(borders, o.swept.span.Lo, cmp.Or(o.swept.span.Hi, high))
+		case o.ranged != nil:
+			span := kv.SpanOf(o.ranged.req.Key, o.ranged.req.RangeEnd)
+			borders = append(borders, span.Lo, cmp.Or(span.Hi, high))
+		}
+	}
+	return borders
 }
 
 // append appends the TxnResponse without its header, and fails if b would exceed room bytes. All operations share

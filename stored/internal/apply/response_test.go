@@ -3,12 +3,14 @@ package apply_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/stored/internal/outcome"
 )
 
 // endsAfterCheck is a context that ends right after the first call of Err.
@@ -40,4 +42,24 @@ func TestTimeLimitWithinARangeLosesNoOutcome(t *testing.T) {
 	}
 	expect(nil, put, list)
 	expect(errs.ErrOutcomeTooLarge, put, list, list)
+}
+
+func TestGetsBeyondTheResponseLimitReadNothing(t *testing.T) {
+	w := openWorld(t, true, neverSweep)
+	for i := range 2 {
+		w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: numbered("k", i), Value: make([]byte, 1<<20)})
+	}
+	txn := &etcdserverpb.TxnRequest{}
+	for i := range 1000 {
+		txn.Success = append(txn.Success, gets(i%2))
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	effects := w.do(logpb.Command_TXN, txn)
+	runtime.ReadMemStats(&after)
+	_, err := responseOf(effects).Build(t.Context())
+	allocated := after.TotalAlloc - before.TotalAlloc
+	if !errors.Is(err, errs.ErrOutcomeTooLarge) || allocated > 8*outcome.BodyBytesMax {
+		t.Errorf("got %v after allocating %d MiB", err, allocated>>20)
+	}
 }

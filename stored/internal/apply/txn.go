@@ -234,7 +234,8 @@ func (t *txn) recreate(put *putRequest, stored keyspace.Item) error {
 }
 
 // gatherDelete adds a delete, or returns why it is refused. In a TXN_V2 the delete replaces the earlier puts in its
-// range. The other kinds refuse such a delete.
+// range. The other kinds refuse such a delete. A long transaction hides the range afterwards, even if it was empty,
+// because each walk of the row store passes the tombstones of earlier revisions.
 func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) (reason, err error) {
 	w := &t.m.write
 	puts := w.overlay.putsWithin(w.changes, kv.SpanOf(req.Key, req.RangeEnd))
@@ -244,6 +245,12 @@ func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) 
 	*o, err = t.m.gatherDelete(req)
 	if err != nil {
 		return nil, err
+	}
+	if t.ops > scanMax && len(req.RangeEnd) > 0 {
+		span := kv.SpanOf(req.Key, req.RangeEnd) // only this copy escapes to the heap
+		if !span.Empty() {
+			w.overlay.hidden.add(span)
+		}
 	}
 	for _, put := range puts {
 		c := &w.changes[put]
@@ -260,7 +267,8 @@ func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) 
 	return nil, nil
 }
 
-// gatherRange reads a single key of the current revision at once. It leaves any other range to the response.
+// gatherRange reads a single key of the current revision at once. It leaves any other range to the response. It reads
+// nothing once the response is too large to be sent.
 func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	changes := t.m.write.changes
 	p := &pendingRange{req: req, revision: req.Revision}
@@ -270,7 +278,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	}
 	o.ranged = p
 	t.bytes += proto.Size(req) + opOverheadBytes
-	if len(req.RangeEnd) > 0 || req.Revision > 0 {
+	if len(req.RangeEnd) > 0 || req.Revision > 0 || t.bytes > outcome.BodyBytesMax {
 		t.deferred++
 		return nil
 	}

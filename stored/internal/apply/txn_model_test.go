@@ -202,3 +202,13 @@ func compareWithModel(t *testing.T, w *world, seed uint64) uint64 {
 	}
 	return sum.Sum64()
 }
+
+func TestEmptyDeletesHideNothingFromLaterCommands(t *testing.T) {
+	w := openWorld(t, true, neverSweep)
+	w.do(logpb.Command_TXN, &pb.TxnRequest{Success: slices.Repeat([]*pb.RequestOp{fullDeletes(0)}, 100)})
+	w.do(logpb.Command_PUT, &pb.PutRequest{Key: []byte("k")})
+	w.do(logpb.Command_DELETE_RANGE, fullDeletes(0).GetRequestDeleteRange())
+	if w.machine.View().Keys != 0 {
+		t.Error("the delete has missed the key")
+	}
+}

@@ -99,7 +99,7 @@ func (w *write) begin() {
 	w.kept, w.recreated = false, false
 	w.bytes, w.sweeps = 0, 0
 	w.index = nil
-	if w.overlay.indexed > 0 {
+	if w.overlay.hidden.ends.Len() > 0 {
 		w.overlay = overlay{}
 	}
 }
