@@ -162,12 +162,17 @@ func (c *Call) takeLocked(bytes int64) error {
 }
 
 // mayReserveLocked reports whether a call may take further bytes from the reserve. The call must be small, and nearly the
-// only one of its connection. Otherwise the clients that have filled the Budget would fill the reserve too.
+// only one of its connection. Otherwise the clients that have filled the Budget would fill the reserve too. A storm
+// of new connections leaves a quarter of the reserve to those that have completed a call.
 func (c *Call) mayReserveLocked(bytes int64) bool {
 	holder := c.conn.reserved[c.method.kind]
 	small := c.method.essential && c.requestBytes <= reservedRequestBytesMax && c.charged[reserve]+bytes <= reservedBytesMax
 	alone := c.method.kind == streams || c.conn.charged[calls]-c.charged[calls] < 2*callBytes
-	return small && (holder == c || (holder == nil && alone)) && bytes <= c.budget.roomLocked(reserve)
+	room := c.budget.roomLocked(reserve)
+	if c.conn.ended == 0 {
+		room -= c.budget.bytesMax / 32
+	}
+	return small && (holder == c || (holder == nil && alone)) && bytes <= room
 }
 
 // inReserve reports whether the call ctx, or the JSON request for which it is made, holds a part of the reserve.

@@ -127,6 +127,23 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 	}
 }
 
+// TestNewConnectionsLeaveRoomToServedOnes has a storm of connections with one call each, which fills the reserve too.
+func TestNewConnectionsLeaveRoomToServedOnes(t *testing.T) {
+	onPaths(t, map[string]path{"gRPC": paths["gRPC"], "JSON over HTTP/2": paths["JSON over HTTP/2"]}, func(t *testing.T, g *budgeted) {
+		served := g.client()
+		var l load
+		for l.refused.Load() == 0 {
+			c := g.newClient()
+			l.start(1, func() error { return c.put("k", nil) })
+			time.Sleep(time.Second)
+		}
+		err := served.put("now", nil)
+		close(g.release)
+		l.Wait()
+		g.must(err)
+	})
+}
+
 func TestStoppedUploadsGiveWay(t *testing.T) {
 	onEachPath(t, func(t *testing.T, g *budgeted) {
 		close(g.release)

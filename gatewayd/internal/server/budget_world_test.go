@@ -261,7 +261,14 @@ type client struct {
 	slow     atomic.Bool
 }
 
+// client returns a client that has been served once.
 func (g *budgeted) client() *client {
+	c := g.newClient()
+	g.must(c.put("now", nil))
+	return c
+}
+
+func (g *budgeted) newClient() *client {
 	c := &client{budgeted: g}
 	c.sendable.Store(1 << 40)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
@@ -292,7 +299,6 @@ func (g *budgeted) client() *client {
 		g.must(err)
 		g.t.Cleanup(func() { c.grpc.Close() })
 	}
-	g.must(c.put("now", nil))
 	return c
 }
 
