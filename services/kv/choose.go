@@ -4,12 +4,14 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/services/keyspace"
 )
 
-// A transaction starts passes once its comparisons exceed both limits. Ordinary transactions stay below them.
+// A transaction switches to passes once its comparisons exceed both limits. Ordinary transactions stay below them.
 const (
 	directWalksMax = 8
-	directStepsMax = 256 * rangeSteps
+	directStepsMax = 128 * (rangeSteps + 2)
 )
 
 // Holds reports whether all comparisons of a transaction are true. If src has a method WithoutValues() Source, the
@@ -30,15 +32,16 @@ func AppendChoices(choices []bool, src Source, txn *etcdserverpb.TxnRequest) ([]
 // chooser evaluates the comparisons of one transaction.
 //
 // Direct evaluation reads a key again for each comparison. A pass reads each key once, but it also reads the ranges
-// of comparisons that turn out not to matter. So both run in turns: each direct evaluation gives its cost to a pass as
-// credit, until that pass has ended. Together they take about twice the steps of the cheaper one.
+// of comparisons that turn out not to matter. So the first comparisons are direct, and all others use passes.
 type chooser struct {
 	src Source
 	top []*etcdserverpb.Compare
 	txn *etcdserverpb.TxnRequest // has the nested comparisons; may be nil
 
 	walks, steps int // of the direct evaluations
-	passes       map[kind]*pass
+	// kinds has all comparisons, once the direct evaluations have ended. held has the results of the passes so far.
+	kinds map[kind][]*etcdserverpb.Compare
+	held  map[*etcdserverpb.Compare]bool
 }
 
 // kind is what the comparisons of a pass have in common.
@@ -78,40 +81,30 @@ func (ch *chooser) allHold(all []*etcdserverpb.Compare) (bool, error) {
 	return true, nil
 }
 
-// holds takes the result of a comparison from its pass if that has ended. Otherwise it evaluates the comparison
-// directly, and advances the pass.
+// holds evaluates a comparison directly, or takes its result from the pass of its kind.
 func (ch *chooser) holds(c *etcdserverpb.Compare) (bool, error) {
-	var p *pass
-	if ch.walks > directWalksMax && ch.steps > directStepsMax {
-		p = ch.passOf(c)
-		if len(p.rest) == 0 {
-			return p.holds(c), nil
-		}
-	}
 	src := ch.src
 	if s, ok := src.(interface{ WithoutValues() Source }); ok && c.GetTarget() != etcdserverpb.Compare_VALUE {
 		src = s.WithoutValues()
 	}
-	ok, steps, err := holds(src, c)
-	ch.walks += min(steps, 1)
-	ch.steps += steps
-	if p != nil && err == nil {
-		err = p.advance(src, steps)
+	if ch.walks <= directWalksMax || ch.steps <= directStepsMax {
+		ok, steps, err := holds(src, c)
+		ch.walks += min(steps, 1)
+		ch.steps += steps
+		return ok, err
 	}
-	return ok, err
-}
-
-// passOf returns the pass that evaluates a comparison. The first call creates all passes.
-func (ch *chooser) passOf(c *etcdserverpb.Compare) *pass {
-	if ch.passes == nil {
-		kinds := make(map[kind][]*etcdserverpb.Compare)
-		group(kinds, ch.top, ch.txn)
-		ch.passes = make(map[kind]*pass)
-		for k, all := range kinds {
-			ch.passes[k] = newPass(all)
-		}
+	if ch.kinds == nil {
+		ch.kinds = make(map[kind][]*etcdserverpb.Compare)
+		ch.held = make(map[*etcdserverpb.Compare]bool)
+		group(ch.kinds, ch.top, ch.txn)
 	}
-	return ch.passes[kindOf(c)]
+	var err error
+	if all := ch.kinds[kindOf(c)]; all != nil {
+		delete(ch.kinds, kindOf(c))
+		err = newPass(all, ch.held).run(src)
+	}
+	held, hasKey := ch.held[c]
+	return held || (!hasKey && holdsFor(c, &keyspace.Item{})), err
 }
 
 // group adds some comparisons to kinds, and all that are nested in either branch of txn.

@@ -147,6 +147,13 @@ func repeated(n int, target pb.Compare_CompareTarget, key, end string) (all []*p
 	return all
 }
 
+// failing returns a comparison of versions that fails for the keys of fill.
+func failing(key, end string) []*pb.Compare {
+	all := repeated(1, pb.Compare_VERSION, key, end)
+	all[0].TargetUnion = &pb.Compare_Version{Version: 1}
+	return all
+}
+
 func TestCostOfComparisons(t *testing.T) {
 	const version = pb.Compare_VERSION
 	const value = pb.Compare_VALUE
@@ -158,9 +165,13 @@ func TestCostOfComparisons(t *testing.T) {
 		"many short ranges are direct": {repeated(128, version, "c", "c000002"), repeated(1, version, "b", "c"), 128 * 2, 1 << 40},
 		"many long ranges":             {repeated(1000, version, "c", "d"), nil, 15 * 1000, 1 << 40},
 		"gaps between the ranges":      {repeated(1000, version, "c", "d"), repeated(1, version, "a", "a000001"), 15 * 1000, 1 << 40},
-		"a long unchosen range":        {repeated(20, version, "c", "d"), repeated(1, version, "b", "c"), 2 * 20 * 1000, 1 << 40},
-		"long unchosen values":         {repeated(20, value, "c", "d"), repeated(1, value, "a", "b"), 2 * 20 * 1000, 10 << 20},
-		"one long value":               {repeated(1000, value, "a000000", ""), nil, 1, 15 << 20},
+		"a long unchosen range":        {repeated(1000, version, "c", "d"), repeated(100, version, "b", "c"), 15*1000 + 100_000, 1 << 40},
+		"a long range of another kind": {repeated(1000, version, "c", "d"), repeated(1, value, "a", "c"), 15 * 1000, 1 << 40},
+		"long ranges that fail early": {
+			repeated(1000, version, "c", "d"),
+			slices.Concat(failing("a", "b000009"), repeated(1, version, "b000001", "b000001"), failing("b000002", "c")), 15 * 1000, 1 << 40,
+		},
+		"one long value": {repeated(1000, value, "a000000", ""), nil, 1, 15 << 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			src := new(metered).fill("a", 1000, 1<<20).fill("b", 100_000, 1).fill("c", 1000, 1)

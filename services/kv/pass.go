@@ -11,8 +11,8 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 )
 
-// pass evaluates comparisons of one target and one operator in a single walk over the union of their ranges. The walk
-// can be suspended. Its memory grows with the comparisons, but not with the keys.
+// pass evaluates comparisons of one target and one operator in a single walk over the union of their ranges.
+// Its memory grows with the comparisons, but not with the keys.
 type pass struct {
 	// all are the comparisons in the order of their operands. waiting and active have indexes of all.
 	all []*etcdserverpb.Compare
@@ -22,53 +22,48 @@ type pass struct {
 	active btree.Set[int]
 	// held has the result so far of each comparison whose range has a key.
 	held map[*etcdserverpb.Compare]bool
-	// rest is the part of the union that is still to be walked.
-	rest []Span
-	// credit is the number of steps that the walk may take. It is negative if the last key cost more.
-	credit int
 }
 
-func newPass(all []*etcdserverpb.Compare) *pass {
+// newPass returns a pass that adds its results to held.
+func newPass(all []*etcdserverpb.Compare, held map[*etcdserverpb.Compare]bool) *pass {
 	slices.SortFunc(all, func(a, b *etcdserverpb.Compare) int {
 		return order(&keyspace.Item{
 			Value: a.GetValue(), Create: a.GetCreateRevision(), Mod: a.GetModRevision(), Version: a.GetVersion(), Lease: a.GetLease(),
 		}, b)
 	})
-	p := &pass{all: all, held: make(map[*etcdserverpb.Compare]bool)}
-	for i, c := range all {
+	p := &pass{all: all, held: held}
+	for i := range all {
 		p.waiting = append(p.waiting, i)
-		p.rest = append(p.rest, SpanOf(c.GetKey(), c.GetRangeEnd()))
 	}
 	slices.SortFunc(p.waiting, func(a, b int) int { return bytes.Compare(all[a].GetKey(), all[b].GetKey()) })
-	p.rest = Union(p.rest)
 	return p
 }
 
-// advance continues the walk for a number of steps, or until rest is empty.
-func (p *pass) advance(src Source, steps int) error {
-	p.credit += steps
-	for p.credit > 0 && len(p.rest) > 0 {
-		p.credit -= rangeSteps
-		span := &p.rest[0]
+// run walks the union of the ranges. Whenever no comparison is active, it skips to the next waiting one.
+func (p *pass) run(src Source) error {
+	var spans []Span
+	for _, c := range p.all {
+		spans = append(spans, SpanOf(c.GetKey(), c.GetRangeEnd()))
+	}
+	for _, span := range Union(spans) {
+		p.active.Clear()
 		var hi []byte
 		if span.Hi != "" {
 			hi = []byte(span.Hi)
 		}
-		suspended := false
-		err := src.Ascend([]byte(span.Lo), hi, 0, func(it *keyspace.Item) bool {
-			p.visit(it)
-			p.credit -= 1 + valueSteps(p.all[0], it)
-			suspended = p.credit <= 0
-			if suspended {
-				span.Lo = string(it.Key) + "\x00"
+		for lo := []byte(span.Lo); lo != nil; {
+			var next []byte
+			err := src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
+				p.visit(it)
+				if p.active.Len() == 0 && len(p.waiting) > 0 && span.Contains(p.all[p.waiting[0]].GetKey()) {
+					next = p.all[p.waiting[0]].GetKey()
+				}
+				return p.active.Len() > 0
+			})
+			if err != nil {
+				return err
 			}
-			return !suspended
-		})
-		if err != nil {
-			return err
-		}
-		if !suspended || span.Empty() {
-			p.rest = p.rest[1:]
+			lo = next
 		}
 	}
 	return nil
@@ -107,12 +102,6 @@ func (p *pass) removeFailing(it *keyspace.Item, next func() (int, bool)) {
 		p.held[p.all[i]] = !reaches(p.all[i], it.Key)
 		p.active.Delete(i)
 	}
-}
-
-// holds returns the result of a comparison after the walk has ended.
-func (p *pass) holds(c *etcdserverpb.Compare) bool {
-	held, found := p.held[c]
-	return held || (!found && holdsFor(c, &keyspace.Item{}))
 }
 
 // reaches reports whether the range of a comparison contains a key that is not below its start.

@@ -103,6 +103,27 @@ func unknownEnums(i int) *pb.Compare {
 	return &pb.Compare{Target: pb.Compare_CompareTarget(9 + i), Result: pb.Compare_CompareResult(-1 - i)}
 }
 
+func absentComparisons(i int) *pb.RequestOp {
+	op := comparing(olderRevision)(i)
+	compare := op.GetRequestTxn().Compare[0]
+	compare.Key = numbered("m", i)
+	compare.RangeEnd = nil
+	return op
+}
+
+// onePut puts the first key, and gets the others.
+func onePut(i int) *pb.RequestOp {
+	if i > 0 {
+		return gets(i)
+	}
+	return puts("k", 0)(0)
+}
+
+// laterCounts are counts of different ranges without the first key.
+func laterCounts(i int) *pb.RequestOp {
+	return rangeOp(&pb.RangeRequest{Key: numbered("k", 1+i/2), RangeEnd: numbered("l", i), CountOnly: true})
+}
+
 // sparse applies an operation to every second key.
 func sparse(op phase) phase { return func(i int) *pb.RequestOp { return op(2 * i) } }
 
@@ -148,9 +169,11 @@ var mixes = map[string][]phase{
 	"sparse empty counts and full counts": {deletes("k", 2), sparse(shortCounts), counts},
 
 	// A cold mix reads the row store, because the keyspace is not filled. A cleared mix finds the keys deleted.
-	"cold puts and counts":     {puts("n", 0), counts},
-	"cold cleared deletes":     {fullDeletes},
-	"cold cleared comparisons": {comparing(olderRevision)},
+	"cold puts and counts":      {puts("n", 0), counts},
+	"cold cleared deletes":      {fullDeletes},
+	"cold cleared comparisons":  {comparing(olderRevision), absentComparisons},
+	"cold counts":               {laterCounts},
+	"cold counts after one put": {onePut, laterCounts},
 }
 
 // TestMix applies one mix for a user who is not root, and builds the response.

@@ -158,9 +158,10 @@ func (s *overlaid) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 	return nil
 }
 
-// Count implements kv.Source. It counts the puts, and the keys of the base that are neither swept nor replaced.
+// Count implements kv.Source. It counts the puts, and the keys of the base that are neither swept nor replaced. A response
+// with many ranges remembers its counts even where nothing has changed.
 func (s *overlaid) Count(lo, hi []byte) (int64, error) {
-	if s.unchanged(lo, hi) {
+	if len(s.remaining.borders) == 0 && s.unchanged(lo, hi) {
 		return s.base.Count(lo, hi)
 	}
 	s.indexReplaced()

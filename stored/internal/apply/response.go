@@ -56,7 +56,8 @@ type lazyTxn struct {
 	// reads is true if Build has to read a range, or the previous key-values of a sweep.
 	reads bool
 	// changes are all changes of the transaction if it has many ranges, and nil otherwise.
-	changes []change
+	changes    []change
+	manyRanges bool
 }
 
 // pendingRange is a range within a transaction: at a revision, with what the
@@ -87,7 +88,7 @@ func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
 			index.hidden.add(kv.SpanOf(c.key, nil))
 		}
 	}
-	if len(t.changes) > 0 {
+	if t.manyRanges {
 		index.remaining.reset(t.appendBorders(nil))
 	}
 	return t.append(ctx, nil, t.state, index, outcome.BodyBytesMax)

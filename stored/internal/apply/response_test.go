@@ -44,22 +44,24 @@ func TestTimeLimitWithinARangeLosesNoOutcome(t *testing.T) {
 	expect(errs.ErrOutcomeTooLarge, put, list, list)
 }
 
-func TestGetsBeyondTheResponseLimitReadNothing(t *testing.T) {
+func TestGetsReadNoValueThatTheResponseLacks(t *testing.T) {
 	w := openWorld(t, true, neverSweep)
 	for i := range 2 {
 		w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: numbered("k", i), Value: make([]byte, 1<<20)})
 	}
-	txn := &etcdserverpb.TxnRequest{}
-	for i := range 1000 {
-		txn.Success = append(txn.Success, gets(i%2))
-	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	effects := w.do(logpb.Command_TXN, txn)
-	runtime.ReadMemStats(&after)
-	_, err := responseOf(effects).Build(t.Context())
-	allocated := after.TotalAlloc - before.TotalAlloc
-	if !errors.Is(err, errs.ErrOutcomeTooLarge) || allocated > 8*outcome.BodyBytesMax {
-		t.Errorf("got %v after allocating %d MiB", err, allocated>>20)
+	for minModRevision, want := range map[int64]error{0: errs.ErrOutcomeTooLarge, 1: errs.ErrOutcomeTooLarge, 100: nil} {
+		txn := &etcdserverpb.TxnRequest{}
+		for i := range 1000 {
+			txn.Success = append(txn.Success, rangeOp(&etcdserverpb.RangeRequest{Key: numbered("k", i%2), MinModRevision: minModRevision}))
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		effects := w.do(logpb.Command_TXN, txn)
+		runtime.ReadMemStats(&after)
+		_, err := responseOf(effects).Build(t.Context())
+		allocated := after.TotalAlloc - before.TotalAlloc
+		if !errors.Is(err, want) || allocated > 8*outcome.BodyBytesMax {
+			t.Errorf("from revision %d: got %v after allocating %d MiB", minModRevision, err, allocated>>20)
+		}
 	}
 }

@@ -80,6 +80,7 @@ func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 	}
 	lazy := &lazyTxn{state: m.state, txnResponse: *response, bytes: t.bytes, reads: t.deferred > 0 || len(t.swept) > 0}
 	if t.deferred > scanMax {
+		lazy.manyRanges = true
 		lazy.changes = m.write.changes
 		m.write.kept = true
 	}
@@ -268,7 +269,7 @@ func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) 
 }
 
 // gatherRange reads a single key of the current revision at once. It leaves any other range to the response. It reads
-// nothing once the response is too large to be sent.
+// nothing once the response is too large to be sent, and no value that a filter excludes.
 func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	changes := t.m.write.changes
 	p := &pendingRange{req: req, revision: req.Revision}
@@ -282,12 +283,18 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 		t.deferred++
 		return nil
 	}
-	src := t.src
-	if req.KeysOnly || req.CountOnly {
-		src = metadata{present{t.m}}
+	read := func(base kv.Source) (err error) {
+		p.answer, err = kv.Range(&overlaid{overlay: &t.m.write.overlay, base: base, over: p.over}, req, 0)
+		return err
 	}
 	var err error
-	p.answer, err = kv.Range(&overlaid{overlay: &t.m.write.overlay, base: src, over: p.over}, req, 0)
+	withValue := !req.KeysOnly && !req.CountOnly
+	if !withValue || !kv.InKeyOrder(req) {
+		err = read(metadata{present{t.m}})
+	}
+	if err == nil && withValue && (p.answer == nil || len(p.answer.Items) > 0) {
+		err = read(t.src)
+	}
 	if err == nil {
 		p.answer.Items = t.keep(p.answer.Items)
 	}
