@@ -31,7 +31,8 @@ type sockets struct {
 	bytesMax        int64 // of a client's message
 }
 
-// ServeHTTP passes a WebSocket to upgraded, and any other request to plain.
+// ServeHTTP passes a WebSocket to upgraded, and any other request to plain. On a route with one request, the body ends with
+// the first message that is not blank.
 func (s sockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !websocket.IsWebSocketUpgrade(r) {
 		s.plain.ServeHTTP(w, r)
@@ -49,7 +50,10 @@ func (s sockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, lines := io.Pipe()
 	received := make(chan struct{})
 	go func() {
-		err := forward(conn, lines)
+		var err error
+		for first := (&blankWriter{Writer: lines, blank: true}); err == nil && first.blank; {
+			err = forward(conn, first)
+		}
 		close(received)
 		var further io.Writer = lines
 		if err == nil && !flow.HasManyRequests(r.URL.Path) {
@@ -72,12 +76,27 @@ func (s sockets) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if token != "" {
 		post.Header.Set("Authorization", "Bearer "+token)
 	}
-	withLastLine(s.upgraded.ServeHTTP)(&messages{conn: conn, header: http.Header{}}, post)
+	response := &messages{conn: conn, header: http.Header{}}
+	withLastLine(s.upgraded.ServeHTTP)(response, post)
 	_ = body.Close() // never fails
+	if response.status == http.StatusNotFound {
+		return
+	}
 	select {
 	case <-received:
 	case <-time.After(lingerMax):
 	}
+}
+
+// blankWriter records whether only white space has been written.
+type blankWriter struct {
+	io.Writer
+	blank bool
+}
+
+func (w *blankWriter) Write(b []byte) (int, error) {
+	w.blank = w.blank && len(bytes.TrimSpace(b)) == 0
+	return w.Writer.Write(b)
 }
 
 // forward writes the next message of conn as one line. It discards what the handler no longer reads.
@@ -118,13 +137,14 @@ func socketToken(r *http.Request) string {
 type messages struct {
 	conn      *websocket.Conn
 	header    http.Header
+	status    int
 	line      []byte         // the unsent part of the current line
 	fragments io.WriteCloser // nil unless a part of that line has been sent
 }
 
-func (m *messages) Header() http.Header { return m.header }
-func (m *messages) WriteHeader(int)     {}
-func (m *messages) Flush()              {}
+func (m *messages) Header() http.Header    { return m.header }
+func (m *messages) WriteHeader(status int) { m.status = status }
+func (m *messages) Flush()                 {}
 
 // Write implements http.ResponseWriter.
 func (m *messages) Write(b []byte) (int, error) {
