@@ -99,7 +99,8 @@ func (ch *chooser) holds(c *etcdserverpb.Compare) (bool, error) {
 		group(ch.kinds, ch.top, ch.txn)
 	}
 	var err error
-	if all := ch.kinds[kindOf(c)]; all != nil {
+	all := ch.kinds[kindOf(c)]
+	if all != nil {
 		delete(ch.kinds, kindOf(c))
 		err = newPass(all, ch.held).run(src)
 	}
