@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,6 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 )
 
 // table returns the rows. The numbers are those for a member.
@@ -32,6 +34,9 @@ func table() []row {
 		{name: "stalled-large-revision", loads: one(stalledInLargeRevision())},
 		{name: "watch-streams", loads: one(idleWatchers(50_000, 1))},
 		{name: "watchers", loads: one(idleWatchers(40, 40_000))},
+		{name: "watchers-on-many-streams", loads: one(idleWatchers(900, 3000))},
+		{name: "unread-replies", loads: []load{unread(900, 0, watch.with(slices.Repeat([]proto.Message{create([]byte("idle"), 0)}, 5000)...))}},
+		{name: "unread-keep-alives", loads: []load{unread(900, 0, keepAlive.with(slices.Repeat([]proto.Message{&pb.LeaseKeepAliveRequest{ID: 1}}, 10_000)...))}},
 		{name: "keep-alive-streams", loads: one(keepAliveStreams())},
 
 		{name: "put-1MB", loads: one(largePuts)},

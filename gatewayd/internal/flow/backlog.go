@@ -4,6 +4,8 @@ import (
 	"context"
 	"math"
 	"time"
+
+	"google.golang.org/grpc/status"
 )
 
 const (
@@ -75,7 +77,7 @@ func (c *Call) MayQueue(cost int64) bool {
 }
 
 // Queue changes the backlog of a stream by the cost of messages that its handler holds. The Call itself counts a message
-// from the moment at which the handler sends it.
+// from the moment at which the handler sends it. Each step of the backlog wakes awaitReader.
 func (c *Call) Queue(cost int64) {
 	if !c.limited() {
 		return
@@ -93,6 +95,29 @@ func (c *Call) Queue(cost int64) {
 	} else {
 		delete(b.backlogged, c)
 	}
+	if c.eased != nil {
+		close(c.eased)
+		c.eased = nil
+	}
+}
+
+// awaitReader waits until the client has read enough that the backlog has room for the response to another request.
+func (c *Call) awaitReader(ctx context.Context) error {
+	for !c.MayQueue(0) {
+		eased := make(chan struct{})
+		c.budget.mu.Lock()
+		c.eased = eased
+		c.budget.mu.Unlock()
+		if c.MayQueue(0) {
+			break
+		}
+		select {
+		case <-eased:
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		}
+	}
+	return nil
 }
 
 // ReadAhead waits until a stream may read from a store at the pace of its client, and counts the bytes that the store

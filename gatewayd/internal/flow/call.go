@@ -82,7 +82,9 @@ type Call struct {
 	conn   *intake // nil for a call of the gateway to itself
 	method method
 	// requestID is 0 unless the call is a JSON request.
-	requestID  int64
+	requestID int64
+	// passing has an element for each request of a JSON stream that the gRPC handler has not received yet.
+	passing    chan struct{}
 	unfinished atomic.Int64 // in the count of Unfinished
 	arrived    atomic.Int64 // the memory of an incomplete request
 	lostTurn   atomic.Bool  // see checkTurn
@@ -98,6 +100,7 @@ type Call struct {
 	requestBytes    int64 // the part of charged that is for the request
 	watcherBytes    int64
 	stall           stall
+	eased           chan struct{} // see awaitReader
 	admitted, ended bool
 }
 

@@ -22,6 +22,9 @@ const (
 	prefixBytes = 5
 	// gzipFactorMax is how much larger than its compressed form a message can be.
 	gzipFactorMax = 1032
+	// queuedRequestBytes is what gRPC needs to queue a small request. It merges them beyond queuedRequestsMax.
+	queuedRequestBytes = 96
+	queuedRequestsMax  = 1024
 )
 
 // GRPC returns the listener for a gRPC server whose calls are counted. The connections of l must come from
@@ -76,6 +79,7 @@ type grpcCall struct {
 	in            messages
 	buffered      int64 // bytes that the handler has not received
 	complete      int64 // messages among them
+	queued        int64 // what the Budget counts for these messages
 	header        int64 // memory of the headers
 	opened        bool  // the handler has received a message
 	running       bool
@@ -241,8 +245,18 @@ func (c *grpcCall) announceLocked() {
 	}
 }
 
-// countLocked updates the count of Unfinished. Large headers count until the call ends.
+// countLocked updates the count of Unfinished. Large headers count until the call ends. The requests that a stream has
+// sent ahead also count in the Budget. Nothing can refuse them, but other work then gets less room.
 func (c *grpcCall) countLocked() {
+	if c.limited() && c.method.manyRequests {
+		queued := (c.buffered + min(c.complete, queuedRequestsMax)*queuedRequestBytes) / backlogStepBytes * backlogStepBytes
+		if queued != c.queued {
+			c.budget.mu.Lock()
+			c.addLocked(streams, queued-c.queued)
+			c.budget.mu.Unlock()
+			c.queued = queued
+		}
+	}
 	switch {
 	case c.closed && !c.running: // a stream can receive after its end
 	case !c.opened:

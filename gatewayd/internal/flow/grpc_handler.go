@@ -166,14 +166,23 @@ type countedStream struct {
 
 func (s *countedStream) Context() context.Context { return s.ctx }
 
+// RecvMsg counts the next request. Each request causes a response, so it first waits until the backlog has room.
 func (s *countedStream) RecvMsg(m any) error {
-	err := s.ServerStream.RecvMsg(m)
+	err := s.call.awaitReader(s.ctx)
+	if err == nil {
+		err = s.ServerStream.RecvMsg(m)
+	}
 	switch {
 	case err != nil:
 	case s.wire != nil:
 		return s.wire.receive(m)
 	case s.call != nil && !s.call.method.manyRequests:
 		return s.call.decoded(2 * memoryOf(m))
+	case s.call != nil:
+		select {
+		case <-s.call.passing:
+		default: // the console does not call AwaitHandler
+		}
 	}
 	return err
 }

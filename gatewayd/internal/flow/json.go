@@ -19,6 +19,9 @@ const (
 	jsonRequestFactor = 3
 	// receiveQueueBytes is what Linux buffers for a socket that nobody reads. A container pays for that memory too.
 	receiveQueueBytes = 128 << 10
+	// passingMax is the number of requests of a JSON stream that may be on their way to the gRPC handler. gRPC's own limit
+	// counts bytes, and admits thousands of small messages that each take ten times their size.
+	passingMax = 64
 	// DiscardBytesMax limits how much of a refused JSON request is read.
 	DiscardBytesMax = 1 << 30
 )
@@ -36,11 +39,12 @@ func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) er
 	b := conn.limit.Budget
 	c := &Call{budget: b, conn: conn, method: methodOf(r.URL.Path), requestID: b.lastRequestID.Add(1)}
 	defer c.end()
+	if c.method.manyRequests {
+		c.passing = make(chan struct{}, passingMax)
+	}
 	err := c.beginJSON(r, control)
 	if err != nil {
-		if r.ProtoMajor == 1 { // the kernel would enlarge its queue while the caller discards the body
-			listener.FixReceiveQueue(conn.Conn, receiveQueueBytes)
-		}
+		c.prepareDiscard(r)
 		return err
 	}
 	b.requests.Store(c.requestID, c)
@@ -51,6 +55,25 @@ func ServeJSON(w http.ResponseWriter, r *http.Request, next http.HandlerFunc) er
 	}
 	next(&jsonWriter{ResponseWriter: w, call: c}, r)
 	return nil
+}
+
+// prepareDiscard keeps the kernel from enlarging a socket's queue for the body of a refused request.
+func (c *Call) prepareDiscard(r *http.Request) {
+	if r.ProtoMajor == 1 {
+		listener.FixReceiveQueue(c.conn.Conn, receiveQueueBytes)
+	}
+}
+
+// AwaitHandler waits until the JSON request ctx may pass another message to its gRPC call, or until ctx ends.
+func AwaitHandler(ctx context.Context) {
+	c := CallOf(ctx)
+	if c == nil || c.passing == nil {
+		return
+	}
+	select {
+	case c.passing <- struct{}{}:
+	case <-ctx.Done():
+	}
 }
 
 // jsonBody is the body of a request with one message. It reports the end of the request, and reads a large one only in a turn.
@@ -69,6 +92,7 @@ func (b *jsonBody) Read(p []byte) (int, error) {
 		b.err = b.awaitTurn()
 	}
 	if b.err != nil {
+		c.prepareDiscard(b.request)
 		_, _ = io.CopyN(io.Discard, b.ReadCloser, DiscardBytesMax) // many clients read a response only after they have sent all
 		return 0, b.err
 	}

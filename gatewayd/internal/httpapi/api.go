@@ -61,7 +61,7 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 		ctx, cancel := context.WithCancelCause(r.Context())
 		defer cancel(nil)
 		r = r.WithContext(ctx) // a copy, because net/http inspects the body of its own request
-		r.Body = requestBody{body, cancel}
+		r.Body = requestBody{body, ctx, cancel}
 		if strings.HasPrefix(r.URL.Path, "/v3/kv/") { // as over gRPC, only the KV service's responses count
 			counted.ServeHTTP(w, r)
 		} else {
@@ -89,9 +89,10 @@ func budgeted(mux *runtime.ServeMux, next http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// requestBody is the body of a request, and the function that ends the request's call.
+// requestBody is the body of a request, with the context of the request's call. A decoder gets nothing else.
 type requestBody struct {
 	*flow.Body
+	ctx    context.Context
 	cancel context.CancelCauseFunc
 }
 
@@ -125,6 +126,7 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 		if !ok {
 			return decode()
 		}
+		flow.AwaitHandler(body.ctx)
 		body.NextMessage()
 		err := decode()
 		if errors.Is(err, errMessageTooLarge) || errors.Is(err, errs.ErrRequestTooManyRequests) {

@@ -3,6 +3,7 @@ package server
 import (
 	"crypto/rand"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gorilla/websocket"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -290,6 +292,55 @@ func TestSlowUploadsLetOthersPass(t *testing.T) {
 		slow.Wait()
 		if slow.succeeded.Load() != 4 {
 			t.Errorf("%d slow uploads have succeeded", slow.succeeded.Load())
+		}
+	})
+}
+
+// TestUnreadRepliesStayWithinTheBudget has a client that sends watch requests faster than it reads the responses.
+func TestUnreadRepliesStayWithinTheBudget(t *testing.T) {
+	onPaths(t, map[string]path{"gRPC": paths["gRPC"]}, func(t *testing.T, g *budgeted) {
+		const requests = 30_000
+		stream, err := pb.NewWatchClient(g.client().grpc).Watch(t.Context())
+		g.must(err)
+		refused := &pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")}
+		go func() {
+			for range requests {
+				_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: refused}}) // Recv returns the error
+			}
+		}()
+		synctest.Wait()
+		held := g.budget.Usage().Held
+		if held > budgetBytes/16 {
+			t.Errorf("one stream holds %d bytes", held)
+		}
+		for range requests {
+			_, err = stream.Recv()
+			g.must(err)
+		}
+	})
+}
+
+// The requests of a JSON stream whose client does not read must stay at the client, instead of in the gateway's call to itself.
+func TestRequestsOfAJSONStreamWaitAtTheClient(t *testing.T) {
+	onPaths(t, map[string]path{"WebSocket": paths["WebSocket"]}, func(t *testing.T, g *budgeted) {
+		const requests = 20_000
+		dialer := websocket.Dialer{NetDialContext: g.client().http.Transport.(*http.Transport).DialContext}
+		conn, response, err := dialer.Dial("ws://localhost/v3/watch", nil)
+		g.must(err)
+		response.Body.Close()
+		var sent atomic.Int64
+		go func() {
+			for sent.Load() < requests && conn.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"Yg==","range_end":"YQ=="}}`)) == nil {
+				sent.Add(1)
+			}
+		}()
+		synctest.Wait()
+		if sent.Load() > 2500 {
+			t.Errorf("the gateway has taken %d requests", sent.Load())
+		}
+		for range requests {
+			_, _, err = conn.ReadMessage()
+			g.must(err)
 		}
 	})
 }
