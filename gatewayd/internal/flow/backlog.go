@@ -101,23 +101,27 @@ func (c *Call) Queue(cost int64) {
 	}
 }
 
-// awaitReader waits until the client has read enough that the backlog has room for the response to another request.
+// awaitReader waits while the stream has a backlog and the Budget has no room for any. It must not wait earlier, because
+// clientv3 reads no response while it sends. If the client stays blocked, the Budget closes its connection.
 func (c *Call) awaitReader(ctx context.Context) error {
-	for !c.MayQueue(0) {
-		eased := make(chan struct{})
-		c.budget.mu.Lock()
-		c.eased = eased
-		c.budget.mu.Unlock()
-		if c.MayQueue(0) {
-			break
+	b := c.budget
+	for {
+		b.mu.Lock()
+		if c.backlog.Load() < backlogStepBytes || b.roomLocked(backlog) > 0 {
+			b.mu.Unlock()
+			return nil
 		}
+		eased := make(chan struct{})
+		c.eased = eased
+		b.starveLocked()
+		b.mu.Unlock()
 		select {
 		case <-eased:
+		case <-time.After(tickInterval):
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
 		}
 	}
-	return nil
 }
 
 // ReadAhead waits until a stream may read from a store at the pace of its client, and counts the bytes that the store

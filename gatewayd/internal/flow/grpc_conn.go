@@ -22,8 +22,9 @@ const (
 	prefixBytes = 5
 	// gzipFactorMax is how much larger than its compressed form a message can be.
 	gzipFactorMax = 1032
-	// queuedRequestBytes is what gRPC needs to queue a small request. It merges them beyond queuedRequestsMax.
-	queuedRequestBytes = 96
+	// queuedRequestBytes covers a small request in gRPC's queue, which merges those beyond queuedRequestsMax. It also
+	// has a share for the keep-alives in flight, which are at their limit whenever requests queue up.
+	queuedRequestBytes = 192
 	queuedRequestsMax  = 1024
 )
 

@@ -162,13 +162,24 @@ type countedStream struct {
 	wire   *grpcCall // nil for a stream of the gateway to itself
 	copies Copies
 	next   batch // the messages that are not counted yet
+	ahead  int   // requests since the backlog was last short
 }
 
 func (s *countedStream) Context() context.Context { return s.ctx }
 
-// RecvMsg counts the next request. Each request causes a response, so it first waits until the backlog has room.
-func (s *countedStream) RecvMsg(m any) error {
-	err := s.call.awaitReader(s.ctx)
+// aheadMax is the number of requests that a stream with a backlog may send in a row, even if the Budget has no room. Unread
+// events therefore delay no occasional request.
+const aheadMax = 32
+
+// RecvMsg counts the next request. Each request causes a response, so a client that is far ahead may have to wait for room.
+func (s *countedStream) RecvMsg(m any) (err error) {
+	s.ahead++
+	if !s.call.limited() || s.call.backlog.Load() < backlogStepBytes {
+		s.ahead = 0
+	}
+	if s.ahead > aheadMax {
+		err = s.call.awaitReader(s.ctx)
+	}
 	if err == nil {
 		err = s.ServerStream.RecvMsg(m)
 	}

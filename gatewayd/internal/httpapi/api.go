@@ -56,6 +56,12 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 	}
 	counted := unsent.Handler(mux)
 	route := func(w http.ResponseWriter, r *http.Request) {
+		if r.ProtoMajor == 1 && r.ContentLength > 0 && flow.HasManyRequests(r.URL.Path) {
+			// net/http would otherwise discard the remaining requests at the first response. It panics if it has to close
+			// the body of a full-duplex request itself.
+			_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/1 supports it
+			defer r.Body.Close()
+		}
 		body := flow.NewBody(r.Context(), r.Body, c.BodyBytesMax)
 		defer body.Release()
 		ctx, cancel := context.WithCancelCause(r.Context())

@@ -8,7 +8,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -21,9 +20,6 @@ const keepAlivesPerStreamMax = 256
 // keepAliveBytes is the typical size of a keep-alive request and its response.
 const keepAliveBytes = 50
 
-// renewalBytes estimates the memory of a keep-alive in flight, and then of its queued response.
-const renewalBytes = 512
-
 // caller is a client stream's part in the Renewer's work.
 type caller struct {
 	// room has a token for each keep-alive that the client waits for.
@@ -31,8 +27,6 @@ type caller struct {
 	// answered has room for all of them, so that the Renewer never waits. They
 	// come in the order in which they were asked.
 	answered chan *renewal
-	// call counts these keep-alives against the memory budget, which delays the next request if it has no room.
-	call *flow.Call
 }
 
 // LeaseKeepAlive answers each request, in order, with the lease's TTL, 0 when
@@ -83,7 +77,7 @@ func (s *Server) once(stream etcdserverpb.Lease_LeaseKeepAliveServer, id int64) 
 func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcdserverpb.LeaseKeepAliveRequest) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
-	c := caller{make(chan struct{}, keepAlivesPerStreamMax), make(chan *renewal, keepAlivesPerStreamMax), flow.CallOf(ctx)}
+	c := caller{make(chan struct{}, keepAlivesPerStreamMax), make(chan *renewal, keepAlivesPerStreamMax)}
 	asked := make(chan error, 1)
 	go func() { asked <- s.ask(ctx, stream, c, next) }()
 	open := s.streams.add(ctx)
@@ -96,7 +90,6 @@ func (s *Server) many(stream etcdserverpb.Lease_LeaseKeepAliveServer, next *etcd
 				return err
 			}
 			<-c.room
-			c.call.Queue(-renewalBytes)
 			s.streams.renewed(open, r.ttl)
 		case <-open.moved:
 			return errs.ErrConnectionAged
@@ -131,7 +124,6 @@ func (s *Server) ask(ctx context.Context, stream etcdserverpb.Lease_LeaseKeepAli
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		c.call.Queue(renewalBytes)
 		if err := s.Renewer.renew(ctx, next.ID, held, c.answered); err != nil {
 			<-c.room
 			return rpc.ReadError(ctx, err)

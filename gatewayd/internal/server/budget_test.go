@@ -1,10 +1,12 @@
 package server
 
 import (
+	"bufio"
 	"crypto/rand"
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -296,25 +298,112 @@ func TestSlowUploadsLetOthersPass(t *testing.T) {
 	})
 }
 
-// TestUnreadRepliesStayWithinTheBudget has a client that sends watch requests faster than it reads the responses.
-func TestUnreadRepliesStayWithinTheBudget(t *testing.T) {
-	onPaths(t, map[string]path{"gRPC": paths["gRPC"]}, func(t *testing.T, g *budgeted) {
-		const requests = 30_000
-		stream, err := pb.NewWatchClient(g.client().grpc).Watch(t.Context())
-		g.must(err)
-		refused := &pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")}
-		go func() {
-			for range requests {
-				_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: refused}}) // Recv returns the error
-			}
-		}()
-		synctest.Wait()
-		held := g.budget.Usage().Held
-		if held > budgetBytes/16 {
-			t.Errorf("one stream holds %d bytes", held)
-		}
+// sendAhead sends requests that each get a response, and returns a channel that is closed when gRPC has taken all of them.
+func sendAhead(stream pb.Watch_WatchClient, requests int) <-chan struct{} {
+	refused := &pb.WatchCreateRequest{Key: []byte("b"), RangeEnd: []byte("a")}
+	sent := make(chan struct{})
+	go func() {
+		defer close(sent)
 		for range requests {
-			_, err = stream.Recv()
+			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: refused}}) // Recv returns the error
+		}
+	}()
+	return sent
+}
+
+func (c *client) watchStream() pb.Watch_WatchClient {
+	stream, err := pb.NewWatchClient(c.grpc).Watch(c.t.Context())
+	c.must(err)
+	return stream
+}
+
+func onGRPC(t *testing.T, test func(t *testing.T, g *budgeted)) {
+	onPaths(t, map[string]path{"gRPC": paths["gRPC"]}, test)
+}
+
+// clientv3 reads no response while it sends its cancels, so the gateway must take requests for as long as it has room.
+func TestClientMaySendAllRequestsBeforeItReads(t *testing.T) {
+	onGRPC(t, func(t *testing.T, g *budgeted) {
+		const requests = 14_000 // more than the windows hold
+		stream := g.client().watchStream()
+		<-sendAhead(stream, requests)
+		for range requests {
+			_, err := stream.Recv()
+			g.must(err)
+		}
+	})
+}
+
+func TestUnreadRepliesStayWithinTheBudget(t *testing.T) {
+	onGRPC(t, func(t *testing.T, g *budgeted) {
+		const requests = 40_000
+		stream := g.client().watchStream()
+		sendAhead(stream, requests)
+		g.checkLimit()
+		began := time.Now()
+		for range requests {
+			_, err := stream.Recv()
+			g.must(err)
+		}
+		if time.Since(began) > 0 {
+			t.Errorf("a client that reads again has waited %v", time.Since(began))
+		}
+	})
+}
+
+// A client that reads only after it has sent more than fits must not wait for ever, even if it uses its connection otherwise.
+func TestClientThatSendsTooFarAheadIsDisconnected(t *testing.T) {
+	onGRPC(t, func(t *testing.T, g *budgeted) {
+		c := g.client()
+		sent := sendAhead(c.watchStream(), 40_000)
+		for range 200 {
+			_ = c.put("now", nil) // it fails when the gateway closes the connection
+			time.Sleep(300 * time.Millisecond)
+		}
+		select {
+		case <-sent:
+		default:
+			t.Error("the client still waits")
+		}
+	})
+}
+
+// Other clients' unread replies leave no room. The requests of a stream with an unread event must still arrive at once.
+func TestUnreadEventsDelayNoRequest(t *testing.T) {
+	onGRPC(t, func(t *testing.T, g *budgeted) {
+		stream := g.client().watchStream()
+		create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}
+		g.must(stream.Send(create))
+		synctest.Wait()
+		g.write(1, mib/4)
+		synctest.Wait()
+		sendAhead(g.client().watchStream(), 40_000)
+		synctest.Wait()
+		for range 4 {
+			g.must(stream.Send(create))
+		}
+		synctest.Wait()
+		g.write(1, 1)
+		for events := 0; events < 1+5; {
+			response, err := stream.Recv()
+			g.must(err)
+			events += len(response.Events)
+		}
+	})
+}
+
+// net/http discards the rest of a request's body at the start of the response, unless the handler asks for full duplex.
+func TestJSONStreamServesItsWholeBody(t *testing.T) {
+	onPaths(t, map[string]path{"JSON": paths["JSON"]}, func(t *testing.T, g *budgeted) {
+		const requests = 2000
+		body := strings.Repeat(`{"create_request":{"key":"aw=="}}`, requests)
+		response, err := g.client().http.Post("http://localhost/v3/watch", "application/json", strings.NewReader(body))
+		g.must(err)
+		defer response.Body.Close()
+		defer time.AfterFunc(time.Minute, func() { response.Body.Close() }).Stop()
+		lines := bufio.NewReader(response.Body)
+		for range requests {
+			_, err = lines.ReadString('\n')
 			g.must(err)
 		}
 	})
@@ -323,7 +412,7 @@ func TestUnreadRepliesStayWithinTheBudget(t *testing.T) {
 // The requests of a JSON stream whose client does not read must stay at the client, instead of in the gateway's call to itself.
 func TestRequestsOfAJSONStreamWaitAtTheClient(t *testing.T) {
 	onPaths(t, map[string]path{"WebSocket": paths["WebSocket"]}, func(t *testing.T, g *budgeted) {
-		const requests = 20_000
+		const requests = 40_000
 		dialer := websocket.Dialer{NetDialContext: g.client().http.Transport.(*http.Transport).DialContext}
 		conn, response, err := dialer.Dial("ws://localhost/v3/watch", nil)
 		g.must(err)
@@ -335,7 +424,7 @@ func TestRequestsOfAJSONStreamWaitAtTheClient(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		if sent.Load() > 2500 {
+		if sent.Load() > 16_000 { // the budget has room for 12,000 responses
 			t.Errorf("the gateway has taken %d requests", sent.Load())
 		}
 		for range requests {
