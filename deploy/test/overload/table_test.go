@@ -25,6 +25,8 @@ func table() []row {
 	gzipPuts := put.with(&pb.PutRequest{Key: []byte("upload"), Value: make([]byte, 1e6)})
 	gzipPuts.gzip = true
 	smallPuts := finite(60_000, smallPut)
+	manyWatchers := idleWatchers(900, 3000)
+	manyWatchers.frozen = true // on a busy machine, some of these clients read less than 16 KiB in 5 s
 	one := func(l load) []load { return []load{l} }
 	return []row{
 		{name: "stalled-history-small", loads: one(stalledInHistory(8000, 400, 101))},
@@ -34,7 +36,7 @@ func table() []row {
 		{name: "stalled-large-revision", loads: one(stalledInLargeRevision())},
 		{name: "watch-streams", loads: one(idleWatchers(50_000, 1))},
 		{name: "watchers", loads: one(idleWatchers(40, 40_000))},
-		{name: "watchers-on-many-streams", loads: one(idleWatchers(900, 3000))},
+		{name: "watchers-on-many-streams", loads: one(manyWatchers)},
 		{name: "unread-replies", loads: []load{unread(900, 0, watch.with(slices.Repeat([]proto.Message{create([]byte("idle"), 0)}, 5000)...))}},
 		{name: "unread-keep-alives", loads: []load{unread(900, 0, keepAlive.with(slices.Repeat([]proto.Message{&pb.LeaseKeepAliveRequest{ID: 1}}, 10_000)...))}},
 		{name: "keep-alive-streams", loads: one(keepAliveStreams())},
