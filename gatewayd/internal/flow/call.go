@@ -50,7 +50,8 @@ type method struct {
 	essential bool
 }
 
-// methodOf returns the description of a gRPC method or of the path of a JSON request.
+// methodOf returns the description of a gRPC method, or of a path of the JSON API or the console. The console's events are
+// a watch stream.
 func methodOf(name string) method {
 	switch name {
 	case pb.Watch_Watch_FullMethodName, "/v3/watch", "/api/events":

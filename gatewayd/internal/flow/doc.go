@@ -28,6 +28,8 @@
 //	a turn, for a request above the window    Call.awaitRequest           5 min
 //	the next stream of net/http's HTTP/2      http2Conn.awaitExcess       1 s without progress, after a refusal
 //	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
+//	a turn and a slot, in the console         console.inSlots             2.5 s
+//	the gRPC handler, for a JSON stream       AwaitHandler                none; 64 requests may be on their way
 //	a body, on other HTTP listeners           server.withBodyDeadline     30 s
 //	a connection that admission has paused    listener.Conn.Pause         that of the request that paused it
 //	a leader, for clientv3's streams and      rpc.Edge.outwaitElection    3 election timeouts

@@ -162,7 +162,7 @@ type countedStream struct {
 	wire   *grpcCall // nil for a stream of the gateway to itself
 	copies Copies
 	next   batch // the messages that are not counted yet
-	ahead  int   // requests since the backlog was last short
+	ahead  int   // requests since the backlog was last below backlogStepBytes
 }
 
 func (s *countedStream) Context() context.Context { return s.ctx }

@@ -25,7 +25,7 @@ const (
 )
 
 // sockets serves a WebSocket as one POST, whose request and response have a line for each message. The protocol is that of
-// grpc-websocket-proxy, which etcd uses. Unlike that library, sockets never holds a whole message, so the limits of a POST apply.
+// grpc-websocket-proxy, which etcd uses. Unlike that library, sockets never buffers a large message, so the limits of a POST apply.
 type sockets struct {
 	plain, upgraded http.Handler
 	bytesMax        int64 // of a client's message
