@@ -102,7 +102,7 @@ func (c *Call) Queue(cost int64) {
 }
 
 // awaitReader waits while the stream has a backlog and the Budget has no room for any. It must not wait earlier, because
-// clientv3 reads no response while it sends. If the client stays blocked, the Budget closes its connection.
+// some clients read no response while they send. If the client stays blocked, the Budget closes its connection.
 func (c *Call) awaitReader(ctx context.Context) error {
 	b := c.budget
 	for {

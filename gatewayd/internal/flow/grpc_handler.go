@@ -171,17 +171,28 @@ func (s *countedStream) Context() context.Context { return s.ctx }
 // events therefore delay no occasional request.
 const aheadMax = 32
 
-// RecvMsg counts the next request. Each request causes a response, so a client that is far ahead may have to wait for room.
-func (s *countedStream) RecvMsg(m any) (err error) {
+// awaitRoom delays the request m of a client that is far ahead, because m causes a response. The response to a cancel is
+// smaller than the watcher that it replaces, so a cancel never waits. clientv3 reads nothing while it sends its cancels.
+func (s *countedStream) awaitRoom(m any) error {
+	request, _ := m.(*pb.WatchRequest)
+	if !s.call.limited() || request.GetCancelRequest() != nil {
+		return nil
+	}
 	s.ahead++
-	if !s.call.limited() || s.call.backlog.Load() < backlogStepBytes {
+	if s.call.backlog.Load() < backlogStepBytes {
 		s.ahead = 0
 	}
-	if s.ahead > aheadMax {
-		err = s.call.awaitReader(s.ctx)
+	if s.ahead <= aheadMax {
+		return nil
 	}
+	return s.call.awaitReader(s.ctx)
+}
+
+// RecvMsg receives the next request, and counts it. A request that waits for room still counts as unfinished.
+func (s *countedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
 	if err == nil {
-		err = s.ServerStream.RecvMsg(m)
+		err = s.awaitRoom(m)
 	}
 	switch {
 	case err != nil:

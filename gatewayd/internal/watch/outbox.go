@@ -82,7 +82,7 @@ func (o *outbox) hasRoom() bool {
 }
 
 // put puts a response in whatever waits. It is for answers to the client's own
-// requests, which stop being taken while the outbox is full (waitRoom).
+// requests. Only cancels are taken while the outbox is full (waitRoom).
 func (o *outbox) put(r response) (wake bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -126,8 +126,8 @@ func (s *stream) load() (n int64) {
 	return n
 }
 
-// receive hands the client's requests to the hub, in order, as long as there is
-// room for the answers. A half-close ends it, not the stream.
+// receive passes the client's requests to the hub in order. Each request except a cancel waits for room for its response.
+// After a half-close, receive returns and the stream continues.
 func (s *stream) receive(h *Hub) {
 	for {
 		in, err := s.rpc.Recv()
@@ -143,7 +143,11 @@ func (s *stream) receive(h *Hub) {
 		}
 		r, ok := s.read(h, in)
 		s.caller.Request(r.create.GetKey(), r.create.GetRangeEnd(), proto.Size(in))
-		if ok && (!s.out.waitRoom() || !h.post(r)) {
+		if !ok {
+			continue
+		}
+		// clientv3 reads nothing while it sends its cancels, and the number of watchers limits their responses.
+		if (r.kind != canceled && !s.out.waitRoom()) || !h.post(r) {
 			return
 		}
 	}
