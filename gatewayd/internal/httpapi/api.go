@@ -56,18 +56,17 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 	}
 	counted := unsent.Handler(mux)
 	route := func(w http.ResponseWriter, r *http.Request) {
-		if r.ProtoMajor == 1 && r.ContentLength > 0 && flow.HasManyRequests(r.URL.Path) {
-			// net/http would otherwise discard the remaining requests at the first response. It panics if it has to close
-			// the body of a full-duplex request itself.
-			_ = http.NewResponseController(w).EnableFullDuplex() // HTTP/1 supports it
-			defer r.Body.Close()
+		// Without full duplex, net/http discards the remaining requests at the first response.
+		duplex := r.ProtoMajor == 1 && flow.HasManyRequests(r.URL.Path) && http.NewResponseController(w).EnableFullDuplex() == nil
+		if duplex {
+			defer closeDuplex(w, r.Body)
 		}
 		body := flow.NewBody(r.Context(), r.Body, c.BodyBytesMax)
 		defer body.Release()
 		ctx, cancel := context.WithCancelCause(r.Context())
 		defer cancel(nil)
 		r = r.WithContext(ctx) // a copy, because net/http inspects the body of its own request
-		r.Body = requestBody{body, ctx, cancel}
+		r.Body = requestBody{body, ctx, cancel, duplex}
 		if strings.HasPrefix(r.URL.Path, "/v3/kv/") { // as over gRPC, only the KV service's responses count
 			counted.ServeHTTP(w, r)
 		} else {
@@ -75,6 +74,16 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 		}
 	}
 	return sockets{plain: budgeted(mux, route), upgraded: budgeted(mux, withLastLine(route)), bytesMax: c.BodyBytesMax}, nil
+}
+
+// closeDuplex closes the body of a full-duplex request, because net/http panics if it has to do that. If the body is
+// malformed, closeDuplex ends the connection, on which net/http would take the rest for another request.
+func closeDuplex(w http.ResponseWriter, body io.Closer) {
+	err := body.Close()
+	if err != nil {
+		_ = http.NewResponseController(w).Flush() // the client may have left
+		panic(http.ErrAbortHandler)
+	}
 }
 
 // budgeted passes the requests for which the memory budget has room to next, and refuses the others. It closes their HTTP/1
@@ -100,6 +109,26 @@ type requestBody struct {
 	*flow.Body
 	ctx    context.Context
 	cancel context.CancelCauseFunc
+	duplex bool // the body of a stream over HTTP/1
+}
+
+// abandon disposes of the rest of a body after the decoder has stopped with err. A watch continues after that, and the
+// gateway notices that its client has left only if something reads on.
+func (b requestBody) abandon(err error) {
+	final := errors.Is(err, errMessageTooLarge) || errors.Is(err, errs.ErrRequestTooManyRequests)
+	if final {
+		b.cancel(err)
+	}
+	socket, ok := b.ReadCloser.(*io.PipeReader)
+	if ok {
+		socket.Close()
+	}
+	if b.duplex && !final {
+		_, err = io.CopyN(io.Discard, b.ReadCloser, flow.DiscardBytesMax)
+		if !errors.Is(err, io.EOF) {
+			b.cancel(err)
+		}
+	}
 }
 
 // errBodyTooLarge is what the sender of a message beyond the bound is told.
@@ -135,11 +164,8 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 		flow.AwaitHandler(body.ctx)
 		body.NextMessage()
 		err := decode()
-		if errors.Is(err, errMessageTooLarge) || errors.Is(err, errs.ErrRequestTooManyRequests) {
-			body.cancel(err)
-		}
-		if socket, ok := body.ReadCloser.(*io.PipeReader); ok && err != nil {
-			socket.Close() // a blocked writer would not notice that the client has left
+		if err != nil {
+			body.abandon(err)
 		}
 		return err
 	})
