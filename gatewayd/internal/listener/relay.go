@@ -3,6 +3,7 @@ package listener
 //lint:file-ignore SA1019 http.ClientConn cannot tell a GOAWAY from the limit of streams, which http2.ClientConn can.
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -60,6 +61,10 @@ func (p *Port) Relay(s *http.Server) {
 			r.(*relay).close()
 		}
 	}
+	window := defaultWindowBytes
+	if s.HTTP2 != nil {
+		window = cmp.Or(s.HTTP2.MaxReceiveBufferPerStream, window)
+	}
 	next, quiet := s.Handler, log.New(io.Discard, "", 0)
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		r, ok := req.Context().Value(relayKey{}).(*relay)
@@ -69,7 +74,9 @@ func (p *Port) Relay(s *http.Server) {
 		}
 		// A failure becomes status 502, which gRPC clients report as Unavailable.
 		proxy := httputil.ReverseProxy{Transport: r, Rewrite: rewrite, ModifyResponse: r.forwardGoAway, ErrorLog: quiet}
-		proxy.ServeHTTP(w, req)
+		call := &duplex{ResponseWriter: w, ReadCloser: req.Body, windowBytes: window}
+		req.Body = call
+		proxy.ServeHTTP(call, req)
 		if w.Header().Get("Grpc-Status") != "" {
 			settleRefused(req)
 		}

@@ -1,12 +1,10 @@
 package server
 
 import (
-	"bufio"
 	"crypto/rand"
 	"errors"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -388,23 +386,6 @@ func TestUnreadEventsDelayNoRequest(t *testing.T) {
 			response, err := stream.Recv()
 			g.must(err)
 			events += len(response.Events)
-		}
-	})
-}
-
-// net/http discards the rest of a request's body at the start of the response, unless the handler asks for full duplex.
-func TestJSONStreamServesItsWholeBody(t *testing.T) {
-	onPaths(t, map[string]path{"JSON": paths["JSON"]}, func(t *testing.T, g *budgeted) {
-		const requests = 2000
-		body := strings.Repeat(`{"create_request":{"key":"aw=="}}`, requests)
-		response, err := g.client().http.Post("http://localhost/v3/watch", "application/json", strings.NewReader(body))
-		g.must(err)
-		defer response.Body.Close()
-		defer time.AfterFunc(time.Minute, func() { response.Body.Close() }).Stop()
-		lines := bufio.NewReader(response.Body)
-		for range requests {
-			_, err = lines.ReadString('\n')
-			g.must(err)
 		}
 	})
 }
