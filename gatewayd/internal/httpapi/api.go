@@ -26,7 +26,6 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // newAPI returns a handler that turns JSON requests, streams and WebSockets into calls on conn.
@@ -39,7 +38,8 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 			MarshalOptions: protojson.MarshalOptions{UseProtoNames: true},
 		}},
 		bytesMax: c.BodyBytesMax, objectsMax: c.BodyObjectsMax, messageBytesMax: c.MessageBytesMax,
-	}}), runtime.WithForwardResponseOption(flow.HoldJSON), runtime.WithErrorHandler(writeError), runtime.WithStreamErrorHandler(streamStatus))
+	}}), runtime.WithForwardResponseOption(flow.HoldJSON), runtime.WithForwardResponseOption(keepReading),
+		runtime.WithErrorHandler(writeError), runtime.WithStreamErrorHandler(streamStatus))
 	ctx := context.Background()
 	err := errors.Join(
 		gw.RegisterKVHandlerClient(ctx, mux, etcdserverpb.NewKVClient(conn)),
@@ -56,17 +56,17 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 	}
 	counted := unsent.Handler(mux)
 	route := func(w http.ResponseWriter, r *http.Request) {
-		// Without full duplex, net/http discards the remaining requests at the first response.
-		duplex := r.ProtoMajor == 1 && flow.HasManyRequests(r.URL.Path) && http.NewResponseController(w).EnableFullDuplex() == nil
-		if duplex {
-			defer closeDuplex(w, r.Body)
-		}
 		body := flow.NewBody(r.Context(), r.Body, c.BodyBytesMax)
 		defer body.Release()
 		ctx, cancel := context.WithCancelCause(r.Context())
 		defer cancel(nil)
+		text := &requestBody{Body: body, ctx: ctx, cancel: cancel}
+		if r.ProtoMajor == 1 && flow.HasManyRequests(r.URL.Path) {
+			text.drains = r.URL.Path == "/v3/watch"
+			ctx = context.WithValue(ctx, streamBodyKey{}, text)
+		}
 		r = r.WithContext(ctx) // a copy, because net/http inspects the body of its own request
-		r.Body = requestBody{body, ctx, cancel, duplex}
+		r.Body = text
 		if strings.HasPrefix(r.URL.Path, "/v3/kv/") { // as over gRPC, only the KV service's responses count
 			counted.ServeHTTP(w, r)
 		} else {
@@ -74,16 +74,6 @@ func newAPI(c Config, conn grpc.ClientConnInterface, unsent *flow.Unsent) (http.
 		}
 	}
 	return sockets{plain: budgeted(mux, route), upgraded: budgeted(mux, withLastLine(route)), bytesMax: c.BodyBytesMax}, nil
-}
-
-// closeDuplex closes the body of a full-duplex request, because net/http panics if it has to do that. If the body is
-// malformed, closeDuplex ends the connection, on which net/http would take the rest for another request.
-func closeDuplex(w http.ResponseWriter, body io.Closer) {
-	err := body.Close()
-	if err != nil {
-		_ = http.NewResponseController(w).Flush() // the client may have left
-		panic(http.ErrAbortHandler)
-	}
 }
 
 // budgeted passes the requests for which the memory budget has room to next, and refuses the others. It closes their HTTP/1
@@ -101,33 +91,6 @@ func budgeted(mux *runtime.ServeMux, next http.HandlerFunc) http.HandlerFunc {
 		}
 		_, marshaler := runtime.MarshalerForRequest(mux, r)
 		writeError(runtime.NewServerMetadataContext(r.Context(), runtime.ServerMetadata{}), mux, marshaler, w, r, err)
-	}
-}
-
-// requestBody is the body of a request, with the context of the request's call. A decoder gets nothing else.
-type requestBody struct {
-	*flow.Body
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	duplex bool // the body of a stream over HTTP/1
-}
-
-// abandon disposes of the rest of a body after the decoder has stopped with err. A watch continues after that, and the
-// gateway notices that its client has left only if something reads on.
-func (b requestBody) abandon(err error) {
-	final := errors.Is(err, errMessageTooLarge) || errors.Is(err, errs.ErrRequestTooManyRequests)
-	if final {
-		b.cancel(err)
-	}
-	socket, ok := b.ReadCloser.(*io.PipeReader)
-	if ok {
-		socket.Close()
-	}
-	if b.duplex && !final {
-		_, err = io.CopyN(io.Discard, b.ReadCloser, flow.DiscardBytesMax)
-		if !errors.Is(err, io.EOF) {
-			b.cancel(err)
-		}
 	}
 }
 
@@ -157,7 +120,7 @@ func (b bounded) NewDecoder(r io.Reader) runtime.Decoder {
 			}
 			return err
 		}
-		body, ok := r.(requestBody)
+		body, ok := r.(*requestBody)
 		if !ok {
 			return decode()
 		}

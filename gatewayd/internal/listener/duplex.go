@@ -5,6 +5,9 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 const (
@@ -16,10 +19,16 @@ const (
 	deadlockMax = 5 * time.Second
 )
 
+// isWatchOfClientv3 reports whether a call needs a duplex. clientv3 always reads promptly unless it is blocked in a send, and
+// resumes its watchers after a reset. Other clients may just read slowly.
+func isWatchOfClientv3(req *http.Request) bool {
+	return req.URL.Path == pb.Watch_Watch_FullMethodName && req.Header.Get(rpctypes.MetadataClientAPIVersionKey) != ""
+}
+
 // duplex is the request body and the response writer of a relayed call. It resets the stream if the call is deadlocked.
 //
 // net/http queues the window updates of a stream behind its data. During a blocked write, the client can therefore send
-// only one window. A client that reads nothing until it has sent, such as clientv3, would then wait for ever.
+// only one window. clientv3 reads nothing from a watch stream while it sends, and would then wait for ever.
 type duplex struct {
 	http.ResponseWriter
 	io.ReadCloser

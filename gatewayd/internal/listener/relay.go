@@ -74,9 +74,12 @@ func (p *Port) Relay(s *http.Server) {
 		}
 		// A failure becomes status 502, which gRPC clients report as Unavailable.
 		proxy := httputil.ReverseProxy{Transport: r, Rewrite: rewrite, ModifyResponse: r.forwardGoAway, ErrorLog: quiet}
-		call := &duplex{ResponseWriter: w, ReadCloser: req.Body, windowBytes: window}
-		req.Body = call
-		proxy.ServeHTTP(call, req)
+		if isWatchOfClientv3(req) {
+			call := &duplex{ResponseWriter: w, ReadCloser: req.Body, windowBytes: window}
+			req.Body = call
+			w = call
+		}
+		proxy.ServeHTTP(w, req)
 		if w.Header().Get("Grpc-Status") != "" {
 			settleRefused(req)
 		}

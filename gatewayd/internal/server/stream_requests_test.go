@@ -13,9 +13,11 @@ import (
 
 	"github.com/gorilla/websocket"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
 const (
@@ -25,6 +27,12 @@ const (
 
 func createRequest(key string, id int64) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), WatchId: id}}}
+}
+
+func (c *client) watchStreamOfClientv3() pb.Watch_WatchClient {
+	stream, err := pb.NewWatchClient(c.grpc).Watch(metadata.AppendToOutgoingContext(c.t.Context(), rpctypes.MetadataClientAPIVersionKey, "3.7"))
+	c.must(err)
+	return stream
 }
 
 // clientv3 reads no response while it sends its cancels. They free memory, so they must pass a full budget.
@@ -63,19 +71,22 @@ func TestCancelsNeedNoRoom(t *testing.T) {
 	})
 }
 
-// net/http sends a stream's window update only after its pending data. A client that reads nothing while it sends would wait for ever.
+// net/http sends a stream's window update only after its pending data. clientv3 reads nothing while it sends, and would
+// wait for ever. Other clients may just be slow.
 func TestRelayResetsADeadlockedStream(t *testing.T) {
 	onPaths(t, map[string]path{"relayed gRPC": paths["relayed gRPC"]}, func(t *testing.T, g *budgeted) {
 		c := g.client()
-		stream := c.watchStream()
-		quiet := c.watchStream()
-		for _, s := range []pb.Watch_WatchClient{stream, quiet} {
+		stream := c.watchStreamOfClientv3()
+		quiet := c.watchStreamOfClientv3()
+		other := c.watchStream()
+		for _, s := range []pb.Watch_WatchClient{stream, quiet, other} {
 			g.must(s.Send(createRequest("k", 0)))
 		}
 		synctest.Wait()
 		g.write(1, mib/4)
 		synctest.Wait()
 		<-sendAhead(quiet, 1000) // less than the window
+		sendAhead(other, 8000)
 		unanswered := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 1 << 40}}}
 		stop := time.AfterFunc(time.Minute, func() { c.grpc.Close() })
 		defer stop.Stop()
@@ -90,9 +101,11 @@ func TestRelayResetsADeadlockedStream(t *testing.T) {
 			t.Fatalf("the stream has ended with %v", err)
 		}
 		time.Sleep(30 * time.Second)
-		for range 1 + 1 + 1000 {
-			_, err = quiet.Recv()
-			g.must(err)
+		for s, requests := range map[pb.Watch_WatchClient]int{quiet: 1000, other: 8000} {
+			for range 1 + 1 + requests {
+				_, err = s.Recv()
+				g.must(err)
+			}
 		}
 	})
 }
@@ -101,7 +114,7 @@ func TestRelayResetsADeadlockedStream(t *testing.T) {
 func TestRelayKeepsAStreamThatReadsAgain(t *testing.T) {
 	onPaths(t, map[string]path{"relayed gRPC": paths["relayed gRPC"]}, func(t *testing.T, g *budgeted) {
 		const requests = 8000
-		stream := g.client().watchStream()
+		stream := g.client().watchStreamOfClientv3()
 		g.must(stream.Send(createRequest("k", 0)))
 		synctest.Wait()
 		g.write(1, mib/4)
@@ -156,8 +169,10 @@ func TestJSONStreamsOverHTTP1(t *testing.T) {
 					g.must(err)
 					lines := bufio.NewReader(response.Body)
 					for range body.responses {
-						_, err = lines.ReadString('\n')
-						g.must(err)
+						line, err := lines.ReadString('\n')
+						if err != nil || !strings.Contains(line, `"created"`) {
+							t.Fatalf("got %q and %v", line, err)
+						}
 					}
 				}
 				synctest.Wait()
@@ -172,17 +187,34 @@ func TestJSONStreamsOverHTTP1(t *testing.T) {
 	}
 }
 
-// The bytes behind a malformed chunk are no request.
-func TestJSONStreamWithAMalformedChunkEndsItsConnection(t *testing.T) {
+// A stream that the gateway ends must get the end of its response, although its client is still sending.
+func TestJSONStreamEndsBeforeItsBody(t *testing.T) {
 	onPaths(t, map[string]path{"JSON": paths["JSON"]}, func(t *testing.T, g *budgeted) {
-		conn := g.postStream("Transfer-Encoding: chunked", "no size\r\nGET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
+		conn := g.postStream("Grpc-Timeout: 1S\r\nTransfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n", len(createJSON), createJSON))
 		defer conn.Close()
-		all, err := io.ReadAll(conn)
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		g.must(err)
-		if strings.Count(string(all), "HTTP/1.1 ") > 1 {
-			t.Errorf("one request got these responses: %q", all)
+		defer response.Body.Close()
+		all, err := io.ReadAll(response.Body)
+		if err != nil || !strings.Contains(string(all), `"created"`) || !strings.Contains(string(all), `"error"`) {
+			t.Errorf("got %q and %v", all, err)
 		}
 	})
+}
+
+// Clients of JSON open a stream for each keep-alive, so a short stream must leave its connection open.
+func TestShortJSONStreamKeepsItsConnection(t *testing.T) {
+	for framing, frame := range framings {
+		onPaths(t, map[string]path{framing: paths["JSON"]}, func(t *testing.T, g *budgeted) {
+			conn := g.postStream(frame(createJSON))
+			defer conn.Close()
+			response, err := http.ReadResponse(bufio.NewReader(conn), nil) //nolint:bodyclose // Close would wait for the end
+			g.must(err)
+			if response.Close {
+				t.Error("the gateway will close the connection")
+			}
+		})
+	}
 }
 
 // As in etcd, a malformed message ends only the requests of a WebSocket.
