@@ -122,3 +122,34 @@ func TestSlowReadAtACutOffMemberIsServed(t *testing.T) {
 		}
 	})
 }
+
+// A busy machine can delay a store's heartbeats at any moment of a slow read.
+func TestSlowReadOutlastsALapseOfHeartbeats(t *testing.T) {
+	const requestTimeout = 4 * time.Second
+	const slow = 3 * requestTimeout // simulated
+	inBubble(t, 1, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, func(c *gatewayd.Config) {
+			withoutCache(c)
+			c.RequestTimeout = requestTimeout
+		})
+		kv := etcdserverpb.NewKVClient(g.conn(t))
+		check(t, errorOf(kv.Put(t.Context(), &etcdserverpb.PutRequest{Key: []byte("a")})))
+		g.calls.observe(func(message any) {
+			batch, _ := message.(*storepb.ReadBatch)
+			_, scans := message.(*storepb.ScanRequest)
+			if scans || batch.GetMinRevision() > 0 {
+				time.Sleep(slow)
+			}
+		})
+		for name, read := range readsOfKeys(true) {
+			for lapse := 300 * time.Millisecond; lapse < slow-2*time.Second; lapse += 500 * time.Millisecond {
+				time.AfterFunc(lapse, func() { g.calls.block(storepb.Store_Observe_FullMethodName, errBlocked) })
+				time.AfterFunc(lapse+500*time.Millisecond, g.calls.unblock)
+				err := read(t.Context(), kv)
+				if err != nil {
+					t.Fatalf("%s, with a lapse after %v: %v", name, lapse, err)
+				}
+			}
+		}
+	})
+}

@@ -15,7 +15,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store"
 )
@@ -135,22 +134,18 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 }
 
 // scanChunks passes a range from a store to each. floor is the floor of req. The store may take as long as the client
-// waits. After a request timeout without a chunk, the scan times out if no store can serve it.
+// waits. The scan times out after a request timeout in which no chunk has arrived and no store could serve it.
 func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, floor store.Floor, req *storepb.ScanRequest,
 	each func(*storepb.ScanChunk) error,
 ) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	var steps atomic.Int64 // odd while each runs
-	go func() {
-		for seen := int64(0); clock.Sleep(ctx, s.Edge.RequestTimeout()) == nil; {
-			now := steps.Load()
-			if now == seen && now%2 == 0 && !s.Edge.CanServe(ctx, floor) && steps.Load() == now {
-				cancel()
-			}
-			seen = now
-		}
-	}()
+	var seen int64
+	ctx, cancel := s.Edge.WhileProgressing(ctx, floor, func() bool {
+		last := seen
+		seen = steps.Load()
+		return seen != last || seen%2 == 1
+	})
+	defer cancel()
 	charge := s.chargeMiss(r)
 	return s.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
 		steps.Add(1)

@@ -16,14 +16,27 @@ func (e *Edge) CanServe(ctx context.Context, floor store.Floor) bool {
 }
 
 // WhileServable returns the context for a wait at a store that needs floor. As in etcd, the store may take as long as the
-// client waits. After each request timeout, the context ends if no store can serve floor.
+// client waits. The context ends after a request timeout in which no store has confirmed that it can serve floor.
 func (e *Edge) WhileServable(ctx context.Context, floor store.Floor) (context.Context, context.CancelFunc) {
+	return e.WhileProgressing(ctx, floor, func() bool { return false })
+}
+
+// WhileProgressing is WhileServable for a wait with several steps. progressed reports whether there was a step since its
+// last call, which counts as a confirmation.
+func (e *Edge) WhileProgressing(ctx context.Context, floor store.Floor, progressed func() bool) (context.Context, context.CancelFunc) {
 	watched, cancel := context.WithCancel(ctx)
-	watchdog := time.AfterFunc(e.RequestTimeout(), func() {
-		for watched.Err() == nil && e.CanServe(watched, floor) {
-			_ = clock.Sleep(watched, e.RequestTimeout()) // it fails only if watched has ended
+	interval := e.RequestTimeout() / 2 // one check can fail only because a busy store's heartbeat is late
+	watchdog := time.AfterFunc(interval, func() {
+		defer cancel()
+		confirmed := time.Now().Add(-interval)
+		for watched.Err() == nil {
+			if progressed() || e.CanServe(watched, floor) || progressed() {
+				confirmed = time.Now()
+			} else if time.Since(confirmed) >= 2*interval {
+				return
+			}
+			_ = clock.Sleep(watched, interval) // it fails only if watched has ended
 		}
-		cancel()
 	})
 	return watched, func() {
 		watchdog.Stop()
