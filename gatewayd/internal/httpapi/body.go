@@ -45,7 +45,7 @@ func (b *requestBody) abandon(err error) {
 	socket, ok := b.ReadCloser.(*io.PipeReader)
 	switch {
 	case ok:
-		socket.Close() // the WebSocket discards further messages
+		socket.Close() // a blocked writer would not notice that the client has left
 	case b.drains && !final && !b.ended.Load():
 		_, err = io.CopyN(io.Discard, b.ReadCloser, flow.DiscardBytesMax)
 		if !errors.Is(err, io.EOF) {

@@ -111,7 +111,7 @@ func forward(conn *websocket.Conn, lines io.Writer) error {
 		err = line.Flush()
 	}
 	if errors.Is(err, io.ErrClosedPipe) {
-		_, err = io.Copy(io.Discard, message)
+		_, _ = io.Copy(io.Discard, message) // the caller stops in any case
 	}
 	return err
 }

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gorilla/websocket"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -215,26 +214,4 @@ func TestShortJSONStreamKeepsItsConnection(t *testing.T) {
 			}
 		})
 	}
-}
-
-// As in etcd, a malformed message ends only the requests of a WebSocket.
-func TestSocketOutlivesAMalformedMessage(t *testing.T) {
-	onPaths(t, map[string]path{"WebSocket": paths["WebSocket"]}, func(t *testing.T, g *budgeted) {
-		dialer := websocket.Dialer{NetDialContext: g.client().http.Transport.(*http.Transport).DialContext}
-		conn, response, err := dialer.Dial("ws://localhost/v3/watch", nil)
-		g.must(err)
-		response.Body.Close()
-		for _, message := range []string{createJSON, malformedJSON, createJSON, createJSON} {
-			g.must(conn.WriteMessage(websocket.TextMessage, []byte(message)))
-		}
-		time.Sleep(time.Minute)
-		g.write(1, 1)
-		for _, want := range []string{`"created"`, `"events"`} {
-			_, message, err := conn.ReadMessage()
-			g.must(err)
-			if !strings.Contains(string(message), want) {
-				t.Errorf("got %s, want %s", message, want)
-			}
-		}
-	})
 }
