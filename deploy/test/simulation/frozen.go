@@ -30,8 +30,9 @@ const (
 	completesWithin = time.Minute
 	// backlogCalls is more than the gateway's smallest budget would hold at 16 KiB for each call.
 	backlogCalls = 600
-	// guaranteedCalls is how many calls of one connection the smallest share of the clients admits beside any other load.
-	guaranteedCalls = 350
+	// guaranteedCalls is how many calls of one connection the smallest share of the clients admits beside the frozen clients.
+	// Calls may always take 8 MiB, of which those clients hold up to 1.1 MiB. One connection gets four fifths of the rest.
+	guaranteedCalls = 320
 	// floodStreams is more watch streams than the smallest budget admits.
 	floodStreams = 700
 	// largeRequests are more than have a turn at once with the smallest budget.

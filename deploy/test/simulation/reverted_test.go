@@ -39,7 +39,7 @@ var reverts = []struct {
 		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
 	}},
 	{"ready-before-it-votes", plainSeeds, `is ready, but`, []edit{
-		{"gatewayd/internal/health/checks.go", `if h.Configured == "" {`, "if true {"},
+		{"gatewayd/internal/health/checks.go", "if h.Configured == \"\" {\n\t\treturn nil", "if true {\n\t\treturn nil"},
 	}},
 	{"slow-read-abandoned", plainSeeds, `while each read of a store took`, []edit{
 		{"services/store/reader.go", "return q.wait(ctx, nil)", "return q.wait(ctx, q.overdue)"},
