@@ -98,6 +98,17 @@ func TestReadTimesOutIfNoStoreCanReachItsFloor(t *testing.T) {
 	}
 }
 
+// delayReads delays each scan, and each read that needs a revision, on its way to a store. It is for simulated time.
+func (i *interceptor) delayReads(delay time.Duration) {
+	i.observe(func(message any) {
+		batch, _ := message.(*storepb.ReadBatch)
+		_, scans := message.(*storepb.ScanRequest)
+		if scans || batch.GetMinRevision() > 0 {
+			time.Sleep(delay)
+		}
+	})
+}
+
 func TestSlowReadAtACutOffMemberIsServed(t *testing.T) {
 	const slow = 30 * time.Second // simulated
 	inBubble(t, 3, func(t *testing.T, c *testCluster) {
@@ -106,13 +117,7 @@ func TestSlowReadAtACutOffMemberIsServed(t *testing.T) {
 		check(t, errorOf(kv.Put(t.Context(), &etcdserverpb.PutRequest{Key: []byte("a")})))
 		c.members[1].stop()
 		c.members[2].stop()
-		g.calls.observe(func(message any) {
-			batch, _ := message.(*storepb.ReadBatch)
-			_, scans := message.(*storepb.ScanRequest)
-			if scans || batch.GetMinRevision() > 0 {
-				time.Sleep(slow)
-			}
-		})
+		g.calls.delayReads(slow)
 		for name, read := range readsOfKeys(true) {
 			began := time.Now()
 			err := read(t.Context(), kv)
@@ -134,13 +139,7 @@ func TestSlowReadOutlastsALapseOfHeartbeats(t *testing.T) {
 		})
 		kv := etcdserverpb.NewKVClient(g.conn(t))
 		check(t, errorOf(kv.Put(t.Context(), &etcdserverpb.PutRequest{Key: []byte("a")})))
-		g.calls.observe(func(message any) {
-			batch, _ := message.(*storepb.ReadBatch)
-			_, scans := message.(*storepb.ScanRequest)
-			if scans || batch.GetMinRevision() > 0 {
-				time.Sleep(slow)
-			}
-		})
+		g.calls.delayReads(slow)
 		for name, read := range readsOfKeys(true) {
 			for lapse := 300 * time.Millisecond; lapse < slow-2*time.Second; lapse += 500 * time.Millisecond {
 				time.AfterFunc(lapse, func() { g.calls.block(storepb.Store_Observe_FullMethodName, errBlocked) })

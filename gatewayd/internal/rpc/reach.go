@@ -25,7 +25,7 @@ func (e *Edge) WhileServable(ctx context.Context, floor store.Floor) (context.Co
 // last call, which counts as a confirmation.
 func (e *Edge) WhileProgressing(ctx context.Context, floor store.Floor, progressed func() bool) (context.Context, context.CancelFunc) {
 	watched, cancel := context.WithCancel(ctx)
-	interval := e.RequestTimeout() / 2 // one check can fail only because a busy store's heartbeat is late
+	interval := e.RequestTimeout() / 2 // two checks, because a late heartbeat of a busy store can fail one
 	watchdog := time.AfterFunc(interval, func() {
 		defer cancel()
 		confirmed := time.Now().Add(-interval)

@@ -148,7 +148,7 @@ var framings = map[string]func(body string) (header, framed string){
 	},
 }
 
-// Each stream must serve its requests up to the first malformed one, and end when its client leaves. onPaths checks the latter.
+// Each stream must serve its requests up to the first malformed one, and end when its client leaves.
 func TestJSONStreamsOverHTTP1(t *testing.T) {
 	bodies := map[string]struct {
 		text      string
