@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -124,13 +123,4 @@ func (c *capacityTrial) saturate(ctx context.Context, cfg Config, perOp int, op 
 	before := c.membersCPU()
 	r := c.run(ctx, cfg, op)
 	return []float64{perSecond(r.sample) * float64(perOp), micros(c.membersCPU()-before) / 1000 / r.took.Seconds()}
-}
-
-func (t *trial) membersCPU() (total time.Duration) {
-	cpu, err := t.cluster.CPU()
-	t.err = errors.Join(t.err, err)
-	for _, m := range t.cluster.Members() {
-		total += cpu[m.Name]
-	}
-	return total
 }

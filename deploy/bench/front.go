@@ -2,13 +2,18 @@ package bench
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
+	"time"
 
 	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/services/clock"
 )
+
+// The name of a process that addFront starts, or of a split cluster's gateway, is one of these prefixes and a number.
+const addedFrontPrefix, splitGatewayPrefix = "front-", "gatewayd-"
 
 // front is a process to which clients connect: a separate gateway, a gRPC proxy of etcd, or a member.
 type front struct {
@@ -23,13 +28,25 @@ func (t *trial) memberFronts() (fronts []front) {
 	return fronts
 }
 
+// membersCPU returns the CPU time of all processes except separate gateways and proxies. It includes NATS.
+func (t *trial) membersCPU() (total time.Duration) {
+	cpu, err := t.cluster.CPU()
+	t.err = errors.Join(t.err, err)
+	for process, used := range cpu {
+		if !strings.HasPrefix(process, addedFrontPrefix) && !strings.HasPrefix(process, splitGatewayPrefix) {
+			total += used
+		}
+	}
+	return total
+}
+
 // addFront starts a gateway with the given flags, or a gRPC proxy in front of etcd. It returns when the process serves.
 func (t *trial) addFront(ctx context.Context, gatewayFlags ...string) (front, error) {
 	port, err := ports.Free(1)
 	if err != nil {
 		return front{}, err
 	}
-	f := front{fmt.Sprint("front-", port), ports.Loopback(port)}
+	f := front{fmt.Sprint(addedFrontPrefix, port), ports.Loopback(port)}
 	args := []string{
 		"grpc-proxy", "start", "--endpoints", strings.Join(t.cluster.Endpoints(), ","), "--listen-addr", f.endpoint, "--data-dir", f.process,
 	}

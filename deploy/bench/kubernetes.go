@@ -79,11 +79,14 @@ func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
 	}
 }
 
-// connectAPIServers returns a target with one connection for each API server.
-func (t *trial) connectAPIServers() *target {
+// connectAPIServers returns a target with one connection to a member for each API server.
+func (t *trial) connectAPIServers() *target { return t.connectAPIServersTo(t.memberFronts()) }
+
+// connectAPIServersTo returns a target with one connection for each API server. The connections use the fronts in turn.
+func (t *trial) connectAPIServersTo(fronts []front) *target {
 	at := targetOf(t.cluster)
 	for i := range apiServers {
-		client, err := t.connect(at.endpoints[i%len(at.endpoints)])
+		client, err := t.connect(fronts[i%len(fronts)].endpoint)
 		at.clients, t.err = append(at.clients, client), errors.Join(t.err, err)
 	}
 	return at

@@ -30,6 +30,9 @@ type scenario struct {
 	proxy bool
 	// fronts restricts the targets to gateways and proxies.
 	fronts bool
+	// separate gives Quartet's clients separate gateways. Unless fronts is set, the scenario also runs on compact members
+	// without such gateways.
+	separate bool
 	// cgroups runs the scenario only on request, because it needs root.
 	cgroups bool
 	// distant runs the scenario with distant members and slow syncs. It runs only on request, because it needs strace.
@@ -45,7 +48,9 @@ type scenario struct {
 type score struct {
 	workload, measure string
 	// betterEtcd compares with the better of both etcds instead of etcd 3.7.
-	betterEtcd     bool
+	betterEtcd bool
+	// againstMember compares with compact members that serve the clients directly, instead of etcd.
+	againstMember  bool
 	higherIsBetter bool
 	// summed reports the sum of the rounds instead of their median, which would hide a rare event.
 	summed bool
@@ -123,6 +128,10 @@ var scenarios = []scenario{
 	{name: "fleet", proxy: true, run: runFleetScenario, figures: fleetFigures},
 	{name: "capacity", proxy: true, fronts: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
 	{name: "hotkeys", proxy: true, fronts: true, run: runHotKeysScenario, figures: hotKeysFigures()},
+	{name: "uncached-pages", split: true, separate: true, run: runUncachedPagesScenario, figures: uncachedPagesFigures},
+	{name: "uncached-gets", split: true, separate: true, run: runUncachedGetsScenario, figures: uncachedGetsFigures},
+	{name: "large-updates", split: true, separate: true, run: runLargeUpdatesScenario, figures: largeUpdatesFigures},
+	{name: "feed", split: true, separate: true, fronts: true, run: runFeedScenario, figures: feedFigures},
 	{name: "elasticity", proxy: true, membersMin: elasticServers, run: runElasticityScenario, figures: elasticityFigures},
 	{name: "distance", distant: true, membersMin: 3, run: runDistanceScenario, figures: distanceFigures()},
 	{name: "flood", membersMin: 3, run: runFloodScenario, figures: floodFigures()},

@@ -70,6 +70,12 @@ gateways that have a fifth of a core each. It creates cgroups, so it needs root 
 restarts each and goes back, under compaction. In hotkeys, 1 and 4 gateways each serve 500 gets and lists
 per second of 50 prefixes. The data is ten times their cache, and 200 puts per second go to all keys.
 
+The uncached-pages, uncached-gets, large-updates and feed scenarios use three separate gateways with
+caches of 64 MiB, which are added to compact members. The first three use 20,000 random values of 8 KiB,
+and the column "member" shows compact members of this build without added gateways. The members' CPU is
+that of all processes except separate gateways. The large-updates and feed scenarios have three watches
+and compaction. The feed scenario counts the bytes that a gateway receives while another one updates pods.
+
 The distance scenario delays the traffic between members by a round trip of 40 ms, and each sync by 5 ms.
 It measures small requests without and with auth, and large puts. It needs strace, and runs only on request.
 
@@ -81,7 +87,8 @@ are random, so its median needs ten rounds or more. The repair scenario restarts
 empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
-the better of etcd 3.7 and 3.4. With the default flags the run takes about 90 minutes.`,
+the better of etcd 3.7 and 3.4. In the rows marked ‡, it is to the column "member". With the default
+flags the run takes about two hours.`,
 		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
 			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
 		Args: cobra.NoArgs,
@@ -120,16 +127,18 @@ type contender struct {
 }
 
 func (c contender) name() string {
-	if c.column == previousColumn || c.column == proxyColumn {
+	if c.column == previousColumn || c.column == proxyColumn || c.column == memberColumn {
 		return string(c.kind) + ", " + c.column
 	}
 	return string(c.kind)
 }
 
-// The columns of Quartet's programs and of etcd 3.7 with its gRPC proxy. The other columns are named by their kind.
+// The columns of Quartet's programs, of compact members without the separate gateways of a scenario, and of etcd 3.7
+// with its gRPC proxy. The other columns are named by their kind.
 const (
 	presentColumn  = "quartet"
 	previousColumn = "previous"
+	memberColumn   = "member"
 	proxyColumn    = "proxy"
 )
 
@@ -138,6 +147,9 @@ func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
 	all := contendersOf(c.Targets, bins, c.previous)
 	if s.proxy && slices.Contains(c.Targets, harness.Etcd37) {
 		all = append(all, contender{proxyColumn, harness.Etcd37, bins})
+	}
+	if s.separate && !s.fronts && slices.ContainsFunc(c.Targets, harness.Kind.Quartet) {
+		all = append(all, contender{memberColumn, harness.Compact, bins})
 	}
 	return slices.DeleteFunc(all, func(who contender) bool {
 		return who.kind == harness.Split && !s.split || s.selfHeal && who.column != presentColumn ||
@@ -202,8 +214,8 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 	return lines, err
 }
 
-// scoreLines reduces the rounds of each contender to one value per figure. Every line has the values of etcd.
-// A contender without a completed round has no values.
+// scoreLines reduces the rounds of each contender to one value per figure. Every line has the values of etcd and
+// of the member column. A contender without a completed round has no values.
 func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (lines []scoreLine) {
 	var modes []harness.Kind
 	for _, who := range contenders {
@@ -218,7 +230,7 @@ func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (
 		for n, f := range figures {
 			line := scoreLine{score: f, mode: mode, values: make(map[string]float64)}
 			for i, who := range contenders {
-				if len(rounds[i]) > 0 && (who.kind == mode || !who.kind.Quartet()) {
+				if len(rounds[i]) > 0 && (who.kind == mode || !who.kind.Quartet() || who.column == memberColumn) {
 					line.values[who.column] = f.reduce(rounds[i], n)
 				}
 			}
@@ -239,10 +251,12 @@ func (s score) reduce(rounds [][]float64, n int) (sum float64) {
 	return sum
 }
 
-// reference returns the value of etcd that the line's ratios refer to, or 0 if it was not measured.
+// reference returns the value that the line's ratios refer to, or 0 if it was not measured.
 func (l scoreLine) reference() float64 {
 	v37, v34 := l.values[string(harness.Etcd37)], l.values[string(harness.Etcd34)]
 	switch {
+	case l.againstMember:
+		return l.values[memberColumn]
 	case !l.betterEtcd:
 		return v37
 	case l.higherIsBetter || v37 == 0 || v34 == 0:
@@ -254,7 +268,7 @@ func (l scoreLine) reference() float64 {
 // writeScorecard writes the lines as a Markdown table.
 func writeScorecard(w io.Writer, lines []scoreLine) error {
 	var columns []string
-	for _, column := range []string{presentColumn, previousColumn, string(harness.Etcd37), proxyColumn, string(harness.Etcd34)} {
+	for _, column := range []string{presentColumn, previousColumn, memberColumn, string(harness.Etcd37), proxyColumn, string(harness.Etcd34)} {
 		if slices.ContainsFunc(lines, func(l scoreLine) bool { _, ok := l.values[column]; return ok }) {
 			columns = append(columns, column)
 		}
@@ -263,6 +277,9 @@ func writeScorecard(w io.Writer, lines []scoreLine) error {
 		cells := []string{l.workload, string(l.mode), l.measure}
 		if l.betterEtcd {
 			cells[2] += " †"
+		}
+		if l.againstMember {
+			cells[2] += " ‡"
 		}
 		for _, column := range columns {
 			cells = append(cells, l.cell(column))

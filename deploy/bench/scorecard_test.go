@@ -44,6 +44,22 @@ func TestScorecardComparesWithTheRightEtcd(t *testing.T) {
 	}
 }
 
+func TestScorecardComparesSeparateGatewaysWithACompactMember(t *testing.T) {
+	c := scorecard{Clusters: Clusters{Targets: []harness.Kind{harness.Split, harness.Etcd37}}}
+	contenders := c.contenders(scenario{split: true, separate: true}, nil)
+	figures := []score{{workload: "w", measure: "speed"}, {workload: "w", measure: "cost", againstMember: true}}
+	var got strings.Builder
+	must(t, writeScorecard(&got, scoreLines(figures, contenders, [][][]float64{{{4, 4}}, {{8, 8}}, {{2, 2}}})))
+	const want = `| workload | mode | measure | quartet | member | etcd37 |
+|---|---|---|---|---|---|
+| w | split | speed | 4 (0.50×) | 2 | 8 |
+| w | split | cost ‡ | 4 (2.00×) | 2 | 8 |
+`
+	if got.String() != want {
+		t.Errorf("got\n%s\nwant\n%s", &got, want)
+	}
+}
+
 func TestScorecardReportsEveryInvalidFlag(t *testing.T) {
 	c := defaultScorecard()
 	c.targets, c.scenarios, c.rounds = "up", []string{"putt"}, 0

@@ -26,7 +26,9 @@ type trial struct {
 	card *scorecard
 	// proxied is true if the clients reach etcd through its gRPC proxy.
 	proxied bool
-	err     error
+	// direct is true in the member column, whose clients use compact members instead of separate gateways.
+	direct bool
+	err    error
 
 	mu struct {
 		sync.Mutex
@@ -42,6 +44,10 @@ func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 	if s.profiled {
 		options.Args = append(options.Args, "--enable-pprof")
 	}
+	if s.separate {
+		options.Gateways = apiServers
+		options.Env = append(options.Env, fmt.Sprint("QUARTET_GATEWAYD_CACHE_BYTES=", separateCacheBytes))
+	}
 	if s.distant {
 		options.PeerRoundTrip, options.SyncDelay = distantRoundTrip, distantSyncDelay
 	}
@@ -52,7 +58,7 @@ func (c *scorecard) trialJob(s scenario, who contender) job[[]float64] {
 		}
 	}
 	return job[[]float64]{s.name + " on " + who.name(), options, func(ctx context.Context, f *fixture) ([]float64, error) {
-		t := &trial{fixture: f, card: c, proxied: who.column == proxyColumn}
+		t := &trial{fixture: f, card: c, proxied: who.column == proxyColumn, direct: who.column == memberColumn}
 		t.mu.anonPeak = make(map[string]int64)
 		f.tasks.Go(func() {
 			for clock.Sleep(ctx, memoryPollInterval) == nil {
@@ -114,6 +120,13 @@ func (r reading) p99Millis() float64      { return micros(r.p99) / 1000 }
 // operation is one request, or a few that belong together. worker is the number of its caller.
 type operation func(ctx context.Context, l *load, worker int) error
 
+// repeating returns a workload in which every client repeats op.
+func repeating(op operation) workload {
+	return workload{run: func(ctx context.Context, l *load) ([]time.Duration, error) {
+		return each(ctx, l, func(ctx context.Context, worker, _ int) error { return op(ctx, l, worker) })
+	}}
+}
+
 // run repeats op at all endpoints. Without cfg.Total it lasts for the scorecard's duration.
 func (t *trial) run(ctx context.Context, cfg Config, op operation) reading {
 	return t.runAt(ctx, targetOf(t.cluster), cfg, op)
@@ -127,9 +140,7 @@ func (t *trial) runAt(ctx context.Context, at *target, cfg Config, op operation)
 		cfg.Duration = t.card.duration
 	}
 	before, _, errBefore := t.footprint()
-	r.sample, t.err = measure(ctx, cfg, at, workload{run: func(ctx context.Context, l *load) ([]time.Duration, error) {
-		return each(ctx, l, func(ctx context.Context, worker, _ int) error { return op(ctx, l, worker) })
-	}})
+	r.sample, t.err = measure(ctx, cfg, at, repeating(op))
 	after, anonPeak, errAfter := t.footprint()
 	r.written, r.anonPeak, t.err = after-before, anonPeak, errors.Join(t.err, errBefore, errAfter)
 	return r

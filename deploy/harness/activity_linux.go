@@ -15,15 +15,16 @@ import (
 func processActivity(pid int) (Activity, error) {
 	reads, errReads := procNumber(pid, "io", "syscr")
 	writes, errWrites := procNumber(pid, "io", "syscw")
+	readBytes, errBytes := procNumber(pid, "io", "rchar")
 	threads, errThreads := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-	a := Activity{Reads: reads, Writes: writes}
+	a := Activity{Reads: reads, Writes: writes, ReadBytes: readBytes}
 	for _, thread := range threads {
 		for _, field := range []string{"voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"} {
 			n, _ := procNumber(pid, "task/"+thread.Name()+"/status", field) // 0 if the thread has exited
 			a.ContextSwitches += n
 		}
 	}
-	return a, errors.Join(errReads, errWrites, errThreads)
+	return a, errors.Join(errReads, errWrites, errBytes, errThreads)
 }
 
 // segmentsBetween returns, by name, the TCP data segments that each process has sent to the other processes.

@@ -83,6 +83,8 @@ type Activity struct {
 	// Reads and Writes are the system calls of the read and write families, on files and sockets alike.
 	// The kernel does not count other system calls, such as fdatasync, futex and epoll_wait.
 	Reads, Writes int64
+	// ReadBytes is the number of bytes that the system calls of the read family have returned.
+	ReadBytes int64
 	// ContextSwitches is the sum of the voluntary and involuntary context switches of the existing threads.
 	ContextSwitches int64
 }
