@@ -11,6 +11,8 @@ import (
 	"slices"
 	"testing"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
@@ -66,9 +68,7 @@ func TestCostsStayWithinTheBaseline(t *testing.T) {
 // TestCPUStaysWithinTheBaseline measures the CPU of the servers under 500 clients.
 func TestCPUStaysWithinTheBaseline(t *testing.T) {
 	tier.Long.Require(t)
-	if runtime.NumCPU() != baselineCores && os.Getenv("CI") != "true" {
-		t.Skip("the baseline is for two cores (taskset -c 0,1)")
-	}
+	requireBaselineCores(t)
 	cfg := Config{At: atLeader, Conns: 10, Clients: 500, Watchers: 1000, Total: 30_000, Keys: 1000, KeySize: 8, ValueSize: 256}
 	eachMode(t, func(t *testing.T, m *meter) {
 		for _, name := range []string{"put", "get", "txn-mixed", "keep-alive", "watch"} {
@@ -77,6 +77,48 @@ func TestCPUStaysWithinTheBaseline(t *testing.T) {
 			})
 		}
 	})
+}
+
+// TestCostsOfUncachedPagesStayWithinTheBaseline counts the allocations and the traffic of a page that a gateway reads
+// from a store.
+func TestCostsOfUncachedPagesStayWithinTheBaseline(t *testing.T) {
+	tier.Slow.Require(t)
+	// The garbage collector empties the pools of large buffers at varying times.
+	const slack = 1.25
+	m, pages := startUncachedPages(t)
+	cfg := Config{At: atLeader, Conns: 1, Clients: 1, Total: 40}
+	holdToBaseline(t, slack, func() round { return m.count(t, cfg, pages) })
+}
+
+// TestCPUOfUncachedPagesStaysWithinTheBaseline measures the CPU of each daemon for the same pages.
+func TestCPUOfUncachedPagesStaysWithinTheBaseline(t *testing.T) {
+	tier.Long.Require(t)
+	requireBaselineCores(t)
+	m, pages := startUncachedPages(t)
+	cfg := Config{At: atLeader, Conns: 1, Clients: listClients, Total: 150}
+	holdToBaseline(t, cpuSlack, func() round { return m.relativeCPU(t, cfg, pages) })
+}
+
+// startUncachedPages starts the daemons of one member with the scorecard's random objects. It returns a workload
+// whose pages are larger than the gateway's cache.
+func startUncachedPages(t *testing.T) (*meter, workload) {
+	requireOrdinaryBuild(t)
+	m := startMeter(t, harness.Options{
+		Kind: harness.Split, Binaries: harness.NewBinaries(t.TempDir()), Members: 1, Env: []string{"QUARTET_GATEWAYD_CACHE_BYTES=2MiB"},
+	})
+	client, err := m.cluster.Client()
+	must(t, err)
+	defer client.Close()
+	must(t, putBatches(t.Context(), client, uncachedKeys, loadPutsPerTxn, fillers, func(n int) clientv3.Op {
+		return clientv3.OpPut(randomObjects.key(n), randomObjects.value(n, 0))
+	}))
+	return m, repeating(readAnyPage(uncachedKeys))
+}
+
+func requireBaselineCores(t *testing.T) {
+	if runtime.NumCPU() != baselineCores && os.Getenv("CI") != "true" {
+		t.Skip("the baseline is for two cores (taskset -c 0,1)")
+	}
 }
 
 func requireOrdinaryBuild(t *testing.T) {

@@ -52,7 +52,7 @@ type meter struct {
 func startMeter(t *testing.T, options harness.Options) *meter {
 	m := &meter{urls: make(map[string]string)}
 	options.ElectionTimeout = meterElectionTimeout
-	options.Env = []string{fmt.Sprint("GOMAXPROCS=", baselineCores)}
+	options.Env = append(options.Env, fmt.Sprint("GOMAXPROCS=", baselineCores))
 	if options.Kind == harness.Split {
 		addresses := make(map[string]string)
 		options.Place = func(process string) harness.Place { return m.place(t, process, addresses) }
