@@ -13,7 +13,10 @@ import (
 )
 
 // The name of a process that addFront starts, or of a split cluster's gateway, is one of these prefixes and a number.
-const addedFrontPrefix, splitGatewayPrefix = "front-", "gatewayd-"
+const (
+	addedFrontPrefix   = "front-"
+	splitGatewayPrefix = "gatewayd-"
+)
 
 // front is a process to which clients connect: a separate gateway, a gRPC proxy of etcd, or a member.
 type front struct {
