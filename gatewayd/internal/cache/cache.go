@@ -19,8 +19,14 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// recentBytesMax limits the recent revisions, which otherwise take an eighth of the cache.
-const recentBytesMax = 8 << 20
+const (
+	// recentBytesMax limits the room of the recent revisions, which is otherwise an eighth of the cache.
+	recentBytesMax = 8 << 20
+	// The recent revisions fill only their room divided by quietDivisor while no load or read needs them.
+	quietDivisor = 16
+	// pastNeededFor is how long they may fill all their room after a read has shown a need for past revisions.
+	pastNeededFor = moment(10 * time.Minute / tick)
+)
 
 const refusalLogInterval = time.Minute
 
@@ -56,6 +62,8 @@ type Cache struct {
 	// eligible are the keys that may be cached.
 	eligible []kv.Span
 	began    time.Time
+	// recentRoom is the part of Config.Bytes that is set aside for the recent revisions.
+	recentRoom int64
 	// smallLoads and otherLoads queue the loads that misses have caused. emptied has a token after a Reset.
 	smallLoads, otherLoads chan *load
 	emptied                chan struct{}
@@ -63,6 +71,8 @@ type Cache struct {
 	counts [4]atomic.Int64
 	// balance is the budgets of all finished loads less the bytes that they have read.
 	balance atomic.Int64
+	// pastNeededUntil is the moment until which the cache expects reads of past revisions.
+	pastNeededUntil atomic.Int64
 	// refusals limits the log messages about ranges that do not fit.
 	refusals rate.Sometimes
 
@@ -77,6 +87,8 @@ type Cache struct {
 		position
 		segments *segments
 		recent   recent
+		// loads counts the running loads. Each needs the revisions since its start.
+		loads int
 		// moved is closed and replaced when the position changes.
 		moved chan struct{}
 	}
@@ -100,8 +112,8 @@ func New(cfg Config, d Deps) *Cache {
 		refusals: rate.Sometimes{Interval: refusalLogInterval},
 	}
 	c.misses.seed, c.misses.byID = maphash.MakeSeed(), map[uint64]miss{}
-	c.mu.recent.bytesMax = min(cfg.Bytes/8, recentBytesMax)
-	c.mu.segments = newSegments(cfg.Bytes - c.mu.recent.bytesMax - cfg.Bytes/cacheBytesPerMiss*missBytes)
+	c.recentRoom = min(cfg.Bytes/8, recentBytesMax)
+	c.mu.segments = newSegments(cfg.Bytes - c.recentRoom - cfg.Bytes/cacheBytesPerMiss*missBytes)
 	c.mu.moved = make(chan struct{})
 	return c
 }
@@ -128,8 +140,9 @@ func (c *Cache) Accept(b *buspb.Batch) error {
 	if !c.config.Preload {
 		idleBefore = c.mu.segments.idleBefore(c.now())
 	}
+	recentBytes := c.recentLimitLocked()
 	for _, r := range b.Revisions {
-		c.mu.recent.add(r)
+		c.mu.recent.add(r, recentBytes)
 		for _, e := range r.Events {
 			err := c.mu.segments.apply(e, idleBefore)
 			if err != nil {
@@ -150,6 +163,15 @@ func (c *Cache) Accept(b *buspb.Batch) error {
 	p.revision, p.compact = b.Revision, max(p.compact, b.CompactRevision)
 	c.announceLocked()
 	return nil
+}
+
+// recentLimitLocked returns the bytes that the recent revisions may fill now. With Config.Preload that is always all
+// their room, because no store may be reachable when the first read of a past revision arrives.
+func (c *Cache) recentLimitLocked() int64 {
+	if c.config.Preload || c.mu.loads > 0 || c.now() < moment(c.pastNeededUntil.Load()) {
+		return c.recentRoom
+	}
+	return c.recentRoom / quietDivisor
 }
 
 // Compacted reports a compaction before its batch arrives. A compaction creates no revision, so nothing else would keep its

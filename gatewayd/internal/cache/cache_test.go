@@ -34,7 +34,7 @@ func checkSegments(t failer, c *Cache) {
 		}
 		before, bytes = g, bytes+g.cost()
 	}
-	if bytes != all.bytes || all.reserved != 0 || all.byUse.Len() != all.byKey.Len() || c.Stats().Bytes > c.config.Bytes {
+	if bytes != all.bytes || all.reserved != 0 || c.mu.loads != 0 || all.byUse.Len() != all.byKey.Len() || c.Stats().Bytes > c.config.Bytes {
 		t.Fatalf("%d segments have %d bytes; %d are queued; %+v", all.byKey.Len(), bytes, all.byUse.Len(), c.Stats())
 	}
 }

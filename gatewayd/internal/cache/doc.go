@@ -8,6 +8,10 @@
 // which keys do not exist. All segments are at the revision of the change feed. The most recent revisions (recent.go)
 // turn them back for a read of the past, and bring the result of a load up to date.
 //
+// The recent revisions fill all their room only with Config.Preload, while a load runs, and for pastNeededFor after a read
+// that names a revision or can be the first page of a list. Otherwise the cache keeps only a few of them. A store then serves
+// a read of an older revision.
+//
 // # Loads
 //
 // The misses of a span pay for its load with their bytes, so loads read at most about as much as misses (misses.go,

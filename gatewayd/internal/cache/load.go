@@ -81,13 +81,16 @@ func (c *Cache) load(ctx context.Context, l *load) error {
 		bytes -= c.mu.segments.spare(l.Span, c.now())
 	}
 	fits := c.mu.resets > 0 && c.reserveLocked(l, max(bytes, segmentBytes))
-	c.mu.Unlock()
 	if !fits {
+		c.mu.Unlock()
 		return errNoRoom
 	}
+	c.mu.loads++
+	c.mu.Unlock()
 	defer func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		c.mu.loads--
 		c.mu.segments.reserved -= l.reserved
 		l.reserved = 0
 	}()

@@ -93,7 +93,8 @@ func (a *Answer) addTxn(read *reading, r *etcdserverpb.TxnRequest, bytesMax int)
 	return err
 }
 
-// read evaluates a query once the cache has reached floor, and counts the result.
+// read evaluates a query once the cache has reached floor, and counts the result. It also records whether reads of past
+// revisions are likely to follow. A Large result can be the first page of a stream, whose other pages are such reads.
 func (c *Cache) read(ctx context.Context, q query, floor store.Floor) (*Answer, error) {
 	read := &reading{cache: c, now: c.now()}
 	answer, at, reached := c.evaluate(read, q, floor)
@@ -109,10 +110,20 @@ func (c *Cache) read(ctx context.Context, q query, floor store.Floor) (*Answer, 
 			answer = nil
 		}
 	}
-	if answer == nil || len(answer.Ranges) != 1 || !answer.Ranges[0].Large {
+	large := answer != nil && len(answer.Ranges) == 1 && answer.Ranges[0].Large
+	if large || slices.ContainsFunc(q.all, needsPast) {
+		c.pastNeededUntil.Store(int64(read.now + pastNeededFor))
+	}
+	if !large {
 		c.counts[countOf(q.serializable, answer != nil)].Add(1)
 	}
 	return answer, nil
+}
+
+// needsPast reports whether a range names a revision, or can be the first page of a list whose other pages name one.
+func needsPast(keys keyRange) bool {
+	r, _ := keys.(*etcdserverpb.RangeRequest) // nil for a comparison
+	return r.GetRevision() > 0 || (r.GetLimit() > 0 && len(r.GetRangeEnd()) > 0)
 }
 
 // evaluate returns a nil Answer if the cache has not reached floor, or lacks the keys.

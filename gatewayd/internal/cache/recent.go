@@ -14,19 +14,19 @@ const eventBytes = 224
 
 // recent holds the last revisions of all keys, without a gap.
 type recent struct {
-	revisions       []*buspb.Revision
-	before          int64 // the revision before revisions[0]
-	bytes, bytesMax int64
+	revisions []*buspb.Revision
+	before    int64 // the revision before revisions[0]
+	bytes     int64
 }
 
 // reset forgets everything up to a revision.
-func (r *recent) reset(revision int64) { *r = recent{before: revision, bytesMax: r.bytesMax} }
+func (r *recent) reset(revision int64) { *r = recent{before: revision} }
 
-// add appends the next revision, and forgets the oldest ones beyond the limit.
-func (r *recent) add(next *buspb.Revision) {
+// add appends the next revision, and forgets the oldest ones beyond bytesMax.
+func (r *recent) add(next *buspb.Revision, bytesMax int64) {
 	r.revisions = append(r.revisions, next)
 	r.bytes += weight(next)
-	for r.bytes > r.bytesMax {
+	for r.bytes > bytesMax {
 		r.bytes -= weight(r.revisions[0])
 		r.revisions[0] = nil
 		r.revisions = r.revisions[1:]
