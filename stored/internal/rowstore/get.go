@@ -21,8 +21,11 @@ func (s *Store) takeReader() *segment.Reader {
 	return s.log.NewReader()
 }
 
+// isReused reports whether returnReader passes a reader, and the memory of its last record, on to other reads.
+func isReused(r *segment.Reader) bool { return r.BufferBytes() <= pooledBytesMax }
+
 func (s *Store) returnReader(r *segment.Reader) {
-	if r.BufferBytes() <= pooledBytesMax {
+	if isReused(r) {
 		s.readers.Put(r)
 	}
 }
@@ -114,7 +117,7 @@ func (s *Store) readVersion(buf []byte, seq uint64, key []byte, at engine.Stamp)
 	if err != nil {
 		return nil, 0, s.Report(err)
 	}
-	if len(record.Value) > pooledBytesMax { // returnReader drops such a reader, so the value needs no copy
+	if !isReused(r) {
 		return record.Value, engine.Stamp(record.Stamp), nil
 	}
 	return append(buf[:0], record.Value...), engine.Stamp(record.Stamp), nil
