@@ -2,7 +2,6 @@ package dial
 
 import (
 	"fmt"
-	"sync"
 
 	"google.golang.org/grpc/encoding"
 	grpcproto "google.golang.org/grpc/encoding/proto"
@@ -10,63 +9,68 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/internal/batchwire"
+	"github.com/quartet-kv/quartet/services/internal/buffers"
 )
 
-// Codec returns the protobuf codec for both ends of a connection between daemons. Its wire format
-// is that of gRPC's default codec.
+// Codec returns the protobuf codec for both ends of a connection between daemons. Its wire format is that of gRPC's
+// default codec, which takes and clears a buffer of 1 MiB for every message above 32 KiB. This codec's buffers fit the message.
 //
-// The default codec takes a buffer of 1 MiB for every message above 32 KiB, and clears all of it.
-// Batches of commands, entries and outcomes are often just above that size. This codec uses buffers
-// that are less than twice as large as the message. That saves 4 % of a cluster's peak memory under puts
-// of 8 KiB, and no measurable CPU.
-func Codec() encoding.CodecV2 { return codec{messageBuffers()} }
+// The key-values that a store sends belong to the receiver (see package store). The codec therefore releases them at the
+// sender, and decodes them into memory that the receiver can release.
+func Codec() encoding.CodecV2 { return codec{} }
 
-// messageBuffers has one tier for each power of two from 1 KiB to 4 MiB.
-var messageBuffers = sync.OnceValue(func() mem.BufferPool {
-	pool, err := mem.NewBinaryTieredBufferPool(10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22)
-	if err != nil {
-		panic("dial: invalid buffer sizes: " + err.Error())
-	}
-	return pool
-})
-
-type codec struct{ pool mem.BufferPool }
+type codec struct{}
 
 // Name implements encoding.CodecV2.
 func (codec) Name() string { return grpcproto.Name }
 
 // Marshal implements encoding.CodecV2.
-func (c codec) Marshal(v any) (mem.BufferSlice, error) {
-	m, ok := v.(proto.Message)
-	if !ok {
-		return nil, fmt.Errorf("dial: cannot encode %T: not a protobuf message", v)
+func (codec) Marshal(v any) (mem.BufferSlice, error) {
+	switch m := v.(type) {
+	case *storepb.ScanChunk:
+		return marshalChunk(m)
+	case *storepb.ReadResults:
+		defer releaseBodies(m)
+		return marshal(m)
+	case proto.Message:
+		return marshal(m)
 	}
+	return nil, fmt.Errorf("dial: cannot encode %T: not a protobuf message", v)
+}
+
+// marshal encodes any message into one buffer.
+func marshal(m proto.Message) (mem.BufferSlice, error) {
 	size := proto.Size(m)
 	options := proto.MarshalOptions{UseCachedSize: true}
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		b, err := options.Marshal(m)
 		return mem.BufferSlice{mem.SliceBuffer(b)}, err
 	}
-	b := c.pool.Get(size)
-	if _, err := options.MarshalAppend((*b)[:0], m); err != nil {
-		c.pool.Put(b)
+	b := buffers.Pool{}.Get(size)
+	_, err := options.MarshalAppend((*b)[:0], m)
+	if err != nil {
 		return nil, err
 	}
-	return mem.BufferSlice{mem.NewBuffer(b, c.pool)}, nil
+	return mem.BufferSlice{mem.NewBuffer(b, buffers.Pool{})}, nil
 }
 
 // Unmarshal implements encoding.CodecV2.
-func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
-	batch, ok := v.(*buspb.Batch)
-	if ok {
-		return batchwire.Unmarshal(data.Materialize(), batch)
+func (codec) Unmarshal(data mem.BufferSlice, v any) error {
+	switch m := v.(type) {
+	case *buspb.Batch:
+		return batchwire.Unmarshal(data.Materialize(), m)
+	case *storepb.ScanChunk:
+		return unmarshalChunk(data, m)
+	case proto.Message:
+		b := data.MaterializeToBuffer(buffers.Pool{})
+		defer b.Free()
+		results, ok := m.(*storepb.ReadResults)
+		if ok {
+			return unmarshalResults(b.ReadOnlyData(), results)
+		}
+		return proto.Unmarshal(b.ReadOnlyData(), m)
 	}
-	m, ok := v.(proto.Message)
-	if !ok {
-		return fmt.Errorf("dial: cannot decode %T: not a protobuf message", v)
-	}
-	b := data.MaterializeToBuffer(c.pool)
-	defer b.Free()
-	return proto.Unmarshal(b.ReadOnlyData(), m)
+	return fmt.Errorf("dial: cannot decode %T: not a protobuf message", v)
 }

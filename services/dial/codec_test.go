@@ -20,20 +20,31 @@ func payloadOf(size int) *consensuspb.Entry {
 
 // transfer encodes m, cuts the result into HTTP/2 frames, and decodes those.
 func transfer(t testing.TB, from, to encoding.CodecV2, m *consensuspb.Entry) *consensuspb.Entry {
+	received := &consensuspb.Entry{}
+	transferInto(t, from, to, m, received)
+	return received
+}
+
+// transferInto is transfer for any message. It overwrites the frames afterwards, because gRPC reuses them.
+func transferInto(t testing.TB, from, to encoding.CodecV2, m, received proto.Message) {
 	sent, err := from.Marshal(m)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer sent.Free()
-	var frames mem.BufferSlice
-	for frame := range slices.Chunk(sent[0].ReadOnlyData(), 16<<10) {
-		frames = append(frames, mem.SliceBuffer(frame))
-	}
-	received := &consensuspb.Entry{}
-	if err := to.Unmarshal(frames, received); err != nil {
+	encoded := sent.Materialize()
+	sent.Free()
+	err = to.Unmarshal(framesOf(encoded, 16<<10), received)
+	if err != nil {
 		t.Fatal(err)
 	}
-	return received
+	clear(encoded)
+}
+
+func framesOf(encoded []byte, frameBytes int) (frames mem.BufferSlice) {
+	for frame := range slices.Chunk(encoded, frameBytes) {
+		frames = append(frames, mem.SliceBuffer(frame))
+	}
+	return frames
 }
 
 // Release 0.1.0 uses the default codec.

@@ -1,32 +1,26 @@
 package store
 
 import (
-	"math/bits"
-	"sync"
+	"github.com/quartet-kv/quartet/services/internal/buffers"
+	"github.com/quartet-kv/quartet/services/kv"
 )
 
-// ChunkPool recycles the memory of scanned chunks within one process: the store takes a buffer, and gRPC returns it
-// after the gateway has sent it. ChunkPool implements mem.BufferPool. Unlike gRPC's pools, it does not clear buffers.
+// ChunkPool recycles the memory of ScanChunk.Kvs and ReadResult.Body, which belongs to the receiver of the message.
+// A store or the codec between processes takes a buffer, and gRPC returns it after it has sent the bytes.
+// ChunkPool implements mem.BufferPool. Unlike gRPC's pools, it does not clear buffers.
 type ChunkPool struct{}
 
-// chunkBuffers has a pool for each capacity that is a power of two.
-var chunkBuffers [bits.UintSize]sync.Pool
-
 // Get returns a buffer of the given length, with any content.
-func (ChunkPool) Get(length int) *[]byte {
-	exponent := bits.Len(uint(max(length, 1) - 1))
-	if b, ok := chunkBuffers[exponent].Get().(*[]byte); ok {
-		*b = (*b)[:length]
-		return b
-	}
-	b := make([]byte, length, 1<<exponent)
-	return &b
-}
+func (ChunkPool) Get(length int) *[]byte { return buffers.Pool{}.Get(length) }
 
-// Put keeps only a buffer of a capacity that Get uses. The chunks that a separate gateway receives would otherwise
-// accumulate in the pool.
-func (ChunkPool) Put(b *[]byte) {
-	if n := uint(cap(*b)); bits.OnesCount(n) == 1 {
-		chunkBuffers[bits.TrailingZeros(n)].Put(b)
+// Put releases a buffer that comes from Get, which nothing may use afterwards. It ignores any other memory.
+func (ChunkPool) Put(b *[]byte) { buffers.Pool{}.Put(b) }
+
+// EncodeRange returns a RangeResponse without its header, in memory that the caller may release to the ChunkPool.
+func EncodeRange(r *kv.Ranged) []byte {
+	size := r.Size()
+	if size <= buffers.BytesMin {
+		return r.AppendBody(nil)
 	}
+	return r.AppendBody((*ChunkPool{}.Get(size))[:0])
 }

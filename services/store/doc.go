@@ -55,6 +55,9 @@
 // request contains a Read, Scan streams the encoded response of that read in pieces, or fails with
 // ErrAnswerTooLarge.
 //
+// If ReadResult.Body or ScanChunk.Kvs comes from the ChunkPool, it belongs to the receiver, which may release it. The store
+// must not use such a buffer after Send.
+//
 // # Events and leases
 //
 // History streams the events of a key range from revision From to revision To, as they were published.
