@@ -117,8 +117,8 @@ func (c *Cache) reserveLocked(l *load, bytes int64) bool {
 	return true
 }
 
-// fetch passes the chunks of a range to each. The store must have the very position at, so it has no abandoned entries.
-// Unless mayScan is true, fetch returns errLarge for a range that exceeds one batched read.
+// fetch passes the chunks of a range to each, which must copy what it keeps. The store must have the very position at, so
+// it has no abandoned entries. Unless mayScan is true, fetch returns errLarge for a range that exceeds one batched read.
 func (c *Cache) fetch(ctx context.Context, r *etcdserverpb.RangeRequest, at position, mayScan bool, each func(*storepb.ScanChunk) error) error {
 	r.Serializable = true
 	body, err := proto.Marshal(r)
@@ -134,6 +134,7 @@ func (c *Cache) fetch(ctx context.Context, r *etcdserverpb.RangeRequest, at posi
 	case err != nil:
 		return err
 	case !result.Large:
+		defer store.ChunkPool{}.Put(new(result.Body))
 		return each(&storepb.ScanChunk{Kvs: result.Body, Last: true})
 	case !mayScan:
 		return errLarge
@@ -144,6 +145,7 @@ func (c *Cache) fetch(ctx context.Context, r *etcdserverpb.RangeRequest, at posi
 	}
 	return c.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
 		silence.Reset(silenceMax)
+		defer store.ChunkPool{}.Put(new(chunk.Kvs))
 		return each(chunk)
 	})
 }

@@ -103,8 +103,7 @@ func (r *Request[M, P]) receive(raw []byte) error {
 // was returned or sent.
 type Response struct {
 	Parts [][]byte
-	// Spent says that nobody needs the parts after it was sent, once: large ones are
-	// used again for what is scanned later.
+	// Spent is true if the Response owns its parts and is sent only once. gRPC then releases them to store.ChunkPool.
 	Spent bool
 	// Receipt, unless it is nil, learns when gRPC is done with the message.
 	Receipt Receipt

@@ -79,13 +79,20 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Cla
 		}
 		if !result.Large {
 			s.chargeMiss(&r.Msg)(&storepb.ScanChunk{Kvs: result.Body, Last: true})
-			return s.Edge.Answer(result.Revision, uint64(result.Term), result.Body), nil
+			return s.answerRange(result.Revision, uint64(result.Term), result.Body), nil
 		}
 	} else if !cached.Ranges[0].Large {
-		return s.Edge.Answer(cached.Revision, cached.Term, cached.Ranges[0].AppendBody(nil)), nil
+		return s.answerRange(cached.Revision, cached.Term, store.EncodeRange(cached.Ranges[0])), nil
 	}
 	ticket.Release()
 	return s.scan(ctx, r, floor, claim, cached != nil)
+}
+
+// answerRange returns a response that owns body, so gRPC releases body after the send.
+func (s *Server) answerRange(revision int64, term uint64, body []byte) *codec.Response {
+	r := s.Edge.Answer(revision, term, body)
+	r.Spent = len(r.Parts) > 1
+	return r
 }
 
 // scan serves a large range from the cache, or joins a store's chunks without copying them. The request timeout does not
@@ -107,7 +114,7 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 	case !claim.Grow(int64(cached.Ranges[0].Size())):
 		return nil, errNoRoom
 	default:
-		return s.Edge.Answer(cached.Revision, cached.Term, cached.Ranges[0].AppendBody(nil)), nil
+		return s.answerRange(cached.Revision, cached.Term, store.EncodeRange(cached.Ranges[0])), nil
 	}
 	var bytes int64
 	parts := make([][]byte, 1, 16) // the first is for the header

@@ -36,7 +36,11 @@ func (e *Edge) appendLeader(b []byte) []byte {
 
 // Answer puts a complete header in front of an encoded response without one.
 func (e *Edge) Answer(revision int64, term uint64, body []byte) *codec.Response {
-	return codec.Join(e.AppendHeader(make([]byte, 0, headerBytesMax+min(len(body), codec.JoinBytesMax)), revision, term), body)
+	room := headerBytesMax
+	if len(body) <= codec.JoinBytesMax {
+		room += len(body)
+	}
+	return codec.Join(e.AppendHeader(make([]byte, 0, room), revision, term), body)
 }
 
 // headerBytesMax is the size of the largest encoded header field: tag, length

@@ -32,7 +32,7 @@ type Snapshot struct {
 	noValues bool // items may lack their values
 	sorting  bool // the items of Ascend may lack their values
 	kept     bool // the caller keeps all items of Ascend, so their bytes count as steps
-	// transient is true if the value of an item is valid only until the next item is read into buffer.
+	// buffer is the memory for the next value. If transient is true, the value after it overwrites it.
 	transient bool
 	buffer    []byte
 	// applying is true for the state machine, whose reads do not fill the value cache.
@@ -114,6 +114,12 @@ func (s *Snapshot) Transient() *Snapshot {
 	return s
 }
 
+// Into makes the Snapshot read values into buffer for as long as they fit. Their items are valid until buffer is reused.
+func (s *Snapshot) Into(buffer []byte) *Snapshot {
+	s.buffer = buffer
+	return s
+}
+
 // walk takes n steps, and reports whether the walk may continue. Otherwise Err has the reason.
 func (s *Snapshot) walk(n int) bool {
 	if s.steps != nil {
@@ -188,6 +194,10 @@ func (s *Snapshot) readValue(it *keyspace.Item) bool {
 	}
 	if s.transient {
 		s.buffer = encoded
+	} else if len(encoded) <= len(s.buffer) {
+		s.buffer = s.buffer[len(encoded):len(s.buffer):len(s.buffer)]
+	} else {
+		s.buffer = nil
 	}
 	newest, err := kv.Parse(encoded)
 	if err != nil || newest.Mod != it.Mod {

@@ -22,7 +22,7 @@ func TestOnlyAFinishedRangeFillsTheValueCache(t *testing.T) {
 	server := NewServer(s.State, 1<<30, nil, Metrics{})
 	for _, limit := range []int64{500, 10} {
 		request := &etcdserverpb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: limit}
-		result, _, err := server.ranged(request, &budget{ctx: t.Context(), bytes: SmallBytesMax, keys: shortKeysMax})
+		result, _, err := server.ranged(request, &budget{ctx: t.Context(), bytes: SmallBytesMax, keys: shortKeysMax}, nil)
 		must(t, err)
 		first, _, _ := s.Keyspace.Get([]byte("k0"))
 		if result.Large != (limit == 500) || first.ValueOmitted != result.Large {

@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/store"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
@@ -123,7 +124,8 @@ func (s *Server) answerRead(r *storepb.ReadRequest, b *budget, result *storepb.R
 	return err
 }
 
-// evaluateRange evaluates a range, or returns errLarge as soon as the range is likely to need a scan.
+// evaluateRange evaluates a range. It returns errLarge as soon as the range is likely to need a scan, if possible before
+// it reads a file.
 func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.RangeRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
@@ -132,10 +134,19 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 	if b.inline && len(req.RangeEnd) > 0 {
 		return errNotInline
 	}
-	if !b.inline && s.omittedBytes(&req) > b.bytes {
-		return errLarge
+	var rows []byte
+	if !b.inline {
+		size := s.state.UnreadSize(&req, b.bytes)
+		if size.Response > b.bytes {
+			return errLarge
+		}
+		if size.Rows > 0 {
+			buffer := store.ChunkPool{}.Get(size.Rows)
+			defer store.ChunkPool{}.Put(buffer)
+			rows = *buffer
+		}
 	}
-	answer, revision, err := s.ranged(&req, b)
+	answer, revision, err := s.ranged(&req, b, rows)
 	if errors.Is(err, mvcc.ErrLongWalk) && kv.InKeyOrder(&req) && !req.CountOnly && req.Limit == 0 {
 		return errLarge // thousands of keys rarely fit, so a second attempt would be in vain
 	}
@@ -146,7 +157,7 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 	if answer.Large {
 		return errLarge
 	}
-	result.Body = answer.AppendBody(nil)
+	result.Body = store.EncodeRange(answer)
 	probe := req.CountOnly && len(req.RangeEnd) == 0 && string(req.Key) == "\x00" // a gateway sends it at each scrape
 	if !probe {
 		s.metrics.Ranges.Inc() // a large range is counted by its scan
@@ -154,17 +165,8 @@ func (s *Server) evaluateRange(body []byte, b *budget, result *storepb.ReadResul
 	return nil
 }
 
-// omittedBytes returns the length of the value that a get of a current key would read from a file, or else 0.
-func (s *Server) omittedBytes(req *etcdserverpb.RangeRequest) int {
-	if len(req.RangeEnd) > 0 || req.Revision > 0 || req.KeysOnly || req.CountOnly {
-		return 0
-	}
-	it, _, _ := s.state.Keyspace.Get(req.Key)
-	return int(it.OmittedBytes)
-}
-
-// ranged evaluates a range. It also returns the revision for the response's header.
-func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, int64, error) {
+// ranged evaluates a range, whose values may use the memory of rows. It also returns the revision for the response's header.
+func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget, rows []byte) (*kv.Ranged, int64, error) {
 	view := s.state.View()
 	if err := kv.CheckRange(req); err != nil {
 		return nil, view.Revision, err
@@ -177,7 +179,7 @@ func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget) (*kv.Ranged, 
 	if err := view.CheckRevision(asked); err != nil {
 		return nil, view.Revision, err
 	}
-	snapshot := s.snapshot(asked, b)
+	snapshot := s.snapshot(asked, b).Into(rows)
 	answer, err := kv.Range(snapshot.For(req), req, b.bytes)
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
