@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strings"
@@ -172,20 +171,4 @@ func (w *world) describe() string {
 		cancel()
 	}
 	return text.String()
-}
-
-// writeBallast puts and deletes large values, so that logs and segments fill up. It never returns.
-func (w *world) writeBallast(r *rand.Rand) {
-	const keys, pause = 20, 400 * time.Millisecond
-	repeat(pause, func(ctx context.Context) {
-		value := make([]byte, w.settings.BallastBytes/pick(r, 1, 10, 10, 100))
-		for i := 0; i < len(value); i += 4 {
-			value[i] = byte(r.Uint32())
-		}
-		op := clientv3.OpPut(fmt.Sprint("ballast/", r.IntN(keys)), string(value))
-		if r.IntN(keys) == 0 {
-			op = clientv3.OpDelete("ballast/", clientv3.WithPrefix())
-		}
-		_, _ = w.client.Do(ctx, op) // nothing depends on the result
-	})
 }

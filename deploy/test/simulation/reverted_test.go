@@ -52,6 +52,10 @@ var reverts = []struct {
 		{"gatewayd/internal/flow/stall.go", "return a.stalledTicks >= stallTicks", "return false"},
 		{"gatewayd/internal/flow/budget_stall.go", "return s.ticks >= stallTicks", "return false"},
 	}},
+	{"rows-released-early", plainSeeds + `.*BallastBytes:20`, `ballast is corrupt`, []edit{
+		{"stored/internal/read/evaluate.go", "result.Body = store.EncodeRange(answer)",
+			"store.ChunkPool{}.Put(&rows); result.Body = store.EncodeRange(answer)"},
+	}},
 	{"forced-while-copying", `Theme: .*Members:3 .*Split:false.*SelfHeal:true`, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
 		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
 	}},

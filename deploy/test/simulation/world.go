@@ -185,6 +185,7 @@ func (w *world) operate() {
 	o.waitIntact()
 	w.startMonitors()
 	go w.writeBallast(w.random(2))
+	go w.readBallast(w.random(-2))
 	for round := range rounds {
 		o.runRound(round)
 	}
