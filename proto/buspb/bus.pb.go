@@ -57,8 +57,13 @@ type Batch struct {
 	Omitted *KeySummary `protobuf:"bytes,14,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// Prev_leadership is the ID of the leadership of the entry at prev_index, if that entry has another term than at.
 	PrevLeadership uint64 `protobuf:"fixed64,15,opt,name=prev_leadership,json=prevLeadership,proto3" json:"prev_leadership,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Compressed is an S2 block of the whole encoded batch, which the receiver uses instead of this message. Pull is set
+	// and revisions is empty, so releases before 0.8.0 ignore the field and read the batch from a store.
+	Compressed []byte `protobuf:"bytes,16,opt,name=compressed,proto3" json:"compressed,omitempty"`
+	// Compressed_checksum is the CRC-32C of compressed.
+	CompressedChecksum uint32 `protobuf:"fixed32,17,opt,name=compressed_checksum,json=compressedChecksum,proto3" json:"compressed_checksum,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Batch) Reset() {
@@ -192,6 +197,20 @@ func (x *Batch) GetOmitted() *KeySummary {
 func (x *Batch) GetPrevLeadership() uint64 {
 	if x != nil {
 		return x.PrevLeadership
+	}
+	return 0
+}
+
+func (x *Batch) GetCompressed() []byte {
+	if x != nil {
+		return x.Compressed
+	}
+	return nil
+}
+
+func (x *Batch) GetCompressedChecksum() uint32 {
+	if x != nil {
+		return x.CompressedChecksum
 	}
 	return 0
 }
@@ -378,7 +397,7 @@ var File_buspb_bus_proto protoreflect.FileDescriptor
 
 const file_buspb_bus_proto_rawDesc = "" +
 	"\n" +
-	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xa1\x04\n" +
+	"\x0fbuspb/bus.proto\x12\x0equartet.bus.v1\x1a\x0flogpb/log.proto\"\xf2\x04\n" +
 	"\x05Batch\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12%\n" +
@@ -397,7 +416,11 @@ const file_buspb_bus_proto_rawDesc = "" +
 	"\ahistory\x18\f \x01(\x04R\ahistory\x12\x1b\n" +
 	"\tprev_term\x18\r \x01(\x04R\bprevTerm\x124\n" +
 	"\aomitted\x18\x0e \x01(\v2\x1a.quartet.bus.v1.KeySummaryR\aomitted\x12'\n" +
-	"\x0fprev_leadership\x18\x0f \x01(\x06R\x0eprevLeadership\"@\n" +
+	"\x0fprev_leadership\x18\x0f \x01(\x06R\x0eprevLeadership\x12\x1e\n" +
+	"\n" +
+	"compressed\x18\x10 \x01(\fR\n" +
+	"compressed\x12/\n" +
+	"\x13compressed_checksum\x18\x11 \x01(\aR\x12compressedChecksum\"@\n" +
 	"\n" +
 	"KeySummary\x12\x1a\n" +
 	"\bprefixes\x18\x01 \x03(\fR\bprefixes\x12\x16\n" +

@@ -47,6 +47,15 @@
 // The keys and values of a batch may share one buffer. A subscriber must copy any part that it keeps for
 // longer than the rest of the batch.
 //
+// # Compression
+//
+// Between processes, a batch that consists mostly of large, compressible values travels as one S2 block with a checksum
+// (compress.go). The receiver decompresses it on arrival, so every Queue, Reader and Sink holds and counts plain batches.
+// A corrupt block is handled like a lost batch.
+//
+// A compressed batch has Pull set. A gateway of a release before 0.8.0 therefore reads it from a store, and a store
+// compresses a Follow stream only on request.
+//
 // # Implementations
 //
 // Package memory connects the daemons of one process, and package nats connects processes. Package follow

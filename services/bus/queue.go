@@ -133,9 +133,9 @@ func (q *Queue) take() (*buspb.Batch, error) {
 	return b, nil
 }
 
-// SizeOf is roughly what a batch takes in memory and on the wire.
+// SizeOf estimates the bytes that a batch takes in its present form, both in memory and on the wire.
 func SizeOf(b *buspb.Batch) int {
-	size := 64
+	size := 64 + len(b.Compressed)
 	for _, p := range b.Omitted.GetPrefixes() {
 		size += len(p) + summaryOverheadBytes
 	}

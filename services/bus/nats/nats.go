@@ -46,8 +46,8 @@ const (
 	flushTimeout    = 2 * time.Second
 	// denialLasts is how long publications count as failed after the server has denied one.
 	denialLasts = time.Second
-	// pendingMax bounds what the NATS library itself queues for a subscription;
-	// its callback never blocks, so that it stays empty.
+	// These limit the messages that the NATS library queues for a subscription, which are still compressed there.
+	// The library's callback never blocks, so that queue is usually empty.
 	pendingMessagesMax = 65536
 	pendingBytesMax    = 64 << 20
 )
@@ -198,14 +198,15 @@ func (dialer) Dial(_, addr string) (net.Conn, error) {
 	return socket.Dial(ctx, addr, 0)
 }
 
-// Publish implements bus.Publisher. It sends only the position of a batch that exceeds the server's limit (bus.ToPull).
+// Publish implements bus.Publisher. The server's payload limit applies to a batch after its compression. Of a batch that
+// exceeds the limit, Publish sends only the position (bus.ToPull).
 // It fails at once without a connection. A server denies a publication asynchronously, so later calls return that error.
 func (b *Bus) Publish(_ context.Context, batch *buspb.Batch) error {
 	conn := b.conn.Load()
 	if !conn.IsConnected() {
 		return natsgo.ErrConnectionClosed
 	}
-	data, err := b.encode(batch, conn.MaxPayload())
+	data, err := b.encode(bus.Compress(batch), conn.MaxPayload())
 	if err != nil {
 		return err
 	}
@@ -265,15 +266,19 @@ func (b *Bus) subscribeLocked(q *bus.Queue) error {
 	return nil
 }
 
+// hear decodes a message and queues its batch, which counts with its decompressed size. A corrupt message is a lapse.
 func (b *Bus) hear(q *bus.Queue, data []byte) {
 	batch := &buspb.Batch{}
 	err := batchwire.Unmarshal(data, batch)
+	if err == nil {
+		batch, err = bus.Decompress(batch)
+	}
 	if err != nil {
 		b.log.Warn("decoding a change feed message failed; dropping the message", "subject", b.config.Subject, "bytes", len(data), "err", err)
 		q.Lapse()
 		return
 	}
-	q.Offer(batch, len(data))
+	q.Offer(batch, bus.SizeOf(batch))
 }
 
 // onConnection records that the connection was established or lost.

@@ -2,6 +2,7 @@ package nats_test
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"net/url"
 	"strconv"
@@ -9,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/bustest"
 	"github.com/quartet-kv/quartet/services/bus/nats"
@@ -92,6 +96,35 @@ func publishUntilHeard(ctx context.Context, t *testing.T, b *nats.Bus, sub bus.S
 			lapsed = true
 		case ctx.Err() != nil:
 			t.Fatalf("index %d is never heard", i)
+		}
+	}
+}
+
+func TestPayloadLimitAppliesAfterCompression(t *testing.T) {
+	b := connect(t, serve(t, natsserver.Config{PayloadBytesMax: 64 << 10}).URL())
+	sub, err := b.Subscribe(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sub.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	publishUntilHeard(ctx, t, b, sub, 1)
+	for _, randomBytes := range []int{32 << 10, 128 << 10} {
+		want := bustest.Batch(2)
+		value := make([]byte, 1<<20)
+		_, _ = rand.Read(value[:randomBytes]) // never fails
+		want.Revisions[0].Events[0].Kv = value
+		err = b.Publish(ctx, want)
+		var got *buspb.Batch
+		for got.GetAt().GetIndex() != 2 && (err == nil || errors.Is(err, bus.ErrLapsed)) {
+			got, err = sub.Recv(ctx)
+		}
+		if randomBytes > 64<<10 {
+			want = bus.ToPull(want)
+		}
+		if !proto.Equal(got, want) {
+			t.Errorf("%d random bytes: got %d bytes, want %d: %v", randomBytes, proto.Size(got), proto.Size(want), err)
 		}
 	}
 }

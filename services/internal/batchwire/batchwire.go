@@ -13,28 +13,33 @@ import (
 
 // The tags of the fields of Batch, Revision and Event.
 const (
-	tagRevisions = 10<<3 | uint64(protowire.BytesType)
-	tagRevision  = 1<<3 | uint64(protowire.VarintType)
-	tagEvents    = 2<<3 | uint64(protowire.BytesType)
-	tagKey       = 1<<3 | uint64(protowire.BytesType)
-	tagDelete    = 2<<3 | uint64(protowire.VarintType)
-	tagKv        = 3<<3 | uint64(protowire.BytesType)
-	tagPrevKv    = 4<<3 | uint64(protowire.BytesType)
+	tagRevisions  = 10<<3 | uint64(protowire.BytesType)
+	tagCompressed = 16<<3 | uint64(protowire.BytesType)
+	tagRevision   = 1<<3 | uint64(protowire.VarintType)
+	tagEvents     = 2<<3 | uint64(protowire.BytesType)
+	tagKey        = 1<<3 | uint64(protowire.BytesType)
+	tagDelete     = 2<<3 | uint64(protowire.VarintType)
+	tagKv         = 3<<3 | uint64(protowire.BytesType)
+	tagPrevKv     = 4<<3 | uint64(protowire.BytesType)
 )
 
 // othersBytesUsual holds the fields of an ordinary batch other than its revisions.
 const othersBytesUsual = 128
 
-// Unmarshal decodes a batch without copying its keys and values, so data must not change afterwards. Unlike
-// proto.Unmarshal, it drops the unknown fields of revisions and events.
+// Unmarshal decodes a batch without copying its keys, its values or its compressed block, so data must not change
+// afterwards. Unlike proto.Unmarshal, it drops the unknown fields of revisions and events.
 func Unmarshal(data []byte, b *buspb.Batch) error {
 	var revisions []*buspb.Revision
+	var compressed []byte
 	others := make([]byte, 0, othersBytesUsual)
 	var err error
 	for f := (fields{data: data, err: &err}); f.next(); {
-		if f.tag == tagRevisions {
+		switch f.tag {
+		case tagRevisions:
 			revisions = append(revisions, revisionOf(f.message()))
-		} else {
+		case tagCompressed:
+			compressed = f.bytes
+		default:
 			others = append(others, f.encoded...)
 		}
 	}
@@ -43,6 +48,7 @@ func Unmarshal(data []byte, b *buspb.Batch) error {
 	}
 	err = proto.Unmarshal(others, b)
 	b.Revisions = revisions
+	b.Compressed = compressed
 	return err
 }
 

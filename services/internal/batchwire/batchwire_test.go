@@ -10,7 +10,7 @@ import (
 )
 
 func sample(revisions int) (*buspb.Batch, []byte) {
-	b := &buspb.Batch{At: &logpb.LogID{Index: 7}, Revision: 9, PrevLeadership: 3}
+	b := &buspb.Batch{At: &logpb.LogID{Index: 7}, Revision: 9, PrevLeadership: 3, Compressed: []byte("block"), CompressedChecksum: 5}
 	for i := range revisions {
 		e := &buspb.Event{Key: []byte("key"), Delete: true, Kv: make([]byte, 300), PrevKv: []byte("previous")}
 		b.Revisions = append(b.Revisions, &buspb.Revision{Revision: int64(i + 1), Events: []*buspb.Event{e}})
