@@ -1268,6 +1268,8 @@ type FollowRequest struct {
 	// and has a summary of the changed keys. Otherwise it is a heartbeat. Releases before 0.6.0 ignore both fields.
 	Since         *logpb.LogID `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
 	SinceRevision int64        `protobuf:"varint,4,opt,name=since_revision,json=sinceRevision,proto3" json:"since_revision,omitempty"`
+	// Compression is true if the caller accepts compressed batches. Releases before 0.8.0 ignore it.
+	Compression   bool `protobuf:"varint,5,opt,name=compression,proto3" json:"compression,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1328,6 +1330,13 @@ func (x *FollowRequest) GetSinceRevision() int64 {
 		return x.SinceRevision
 	}
 	return 0
+}
+
+func (x *FollowRequest) GetCompression() bool {
+	if x != nil {
+		return x.Compression
+	}
+	return false
 }
 
 type LeasesRequest struct {
@@ -3320,12 +3329,13 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\trevisions\x18\x01 \x03(\v2\x18.quartet.bus.v1.RevisionR\trevisions\x12\x18\n" +
 	"\athrough\x18\x02 \x01(\x03R\athrough\x12)\n" +
 	"\x10compact_revision\x18\x03 \x01(\x03R\x0fcompactRevision\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x03R\brevision\"\xae\x01\n" +
+	"\brevision\x18\x04 \x01(\x03R\brevision\"\xd0\x01\n" +
 	"\rFollowRequest\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x1c\n" +
 	"\tsummaries\x18\x02 \x01(\bR\tsummaries\x12+\n" +
 	"\x05since\x18\x03 \x01(\v2\x15.quartet.log.v1.LogIDR\x05since\x12%\n" +
-	"\x0esince_revision\x18\x04 \x01(\x03R\rsinceRevision\"\x0f\n" +
+	"\x0esince_revision\x18\x04 \x01(\x03R\rsinceRevision\x12 \n" +
+	"\vcompression\x18\x05 \x01(\bR\vcompression\"\x0f\n" +
 	"\rLeasesRequest\"\x81\x01\n" +
 	"\x10LeaseFeedRequest\x12!\n" +
 	"\fwanted_index\x18\x01 \x01(\x04R\vwantedIndex\x12+\n" +

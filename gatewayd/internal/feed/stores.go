@@ -36,12 +36,12 @@ func NewStores(d *cluster.Directory, member, attached func() uint64) *Stores {
 // Follow implements bus.Pull. It returns errs.ErrFollowBehind if a store no longer has the position in memory, and no
 // other store answers soon.
 func (s *Stores) Follow(ctx context.Context, after logid.ID) (bus.Feed, error) {
-	return s.follow(ctx, &storepb.FollowRequest{After: after.Proto(), Summaries: true})
+	return s.follow(ctx, &storepb.FollowRequest{After: after.Proto(), Summaries: true, Compression: true})
 }
 
 // Bridge implements the field of that name in bus.ReaderConfig.
 func (s *Stores) Bridge(ctx context.Context, since bus.Position) (bus.Feed, error) {
-	return s.follow(ctx, &storepb.FollowRequest{Since: since.At.Proto(), SinceRevision: since.Revision, Summaries: true})
+	return s.follow(ctx, &storepb.FollowRequest{Since: since.At.Proto(), SinceRevision: since.Revision, Summaries: true, Compression: true})
 }
 
 // Publishing reports whether the leader has chosen a publisher, and that store responds.
@@ -76,7 +76,7 @@ func (s *Stores) followOne(ctx context.Context, member, bound uint64, r *storepb
 	feed := &peekedStream{}
 	feed.stream, err = client.Follow(ctx, r)
 	if err == nil {
-		feed.first, err = feed.stream.Recv()
+		feed.first, err = feed.Recv()
 	}
 	// A stream with a position fills a gap and then ends. Any other stream stays open.
 	if err == nil && r.After.GetIndex() == 0 && s.directory.View().Local != member {
@@ -97,7 +97,8 @@ func (s *Stores) leaveForPreferred(ctx context.Context, bound uint64, leave cont
 	}
 }
 
-// peekedStream is a Follow stream whose first batch has already been received.
+// peekedStream is a Follow stream whose first batch has already been received. It decompresses the batches. A corrupt
+// batch ends the stream with an error, so that the caller requests that batch again.
 type peekedStream struct {
 	stream storepb.Store_FollowClient
 	first  *buspb.Batch
@@ -108,7 +109,11 @@ func (f *peekedStream) Recv() (*buspb.Batch, error) {
 		f.first = nil
 		return b, nil
 	}
-	return f.stream.Recv()
+	b, err := f.stream.Recv()
+	if err != nil {
+		return nil, err
+	}
+	return bus.Decompress(b)
 }
 
 // Each is called by bus.Each. It lets a store in the same process run handle.
@@ -118,8 +123,11 @@ func (f *peekedStream) Each(handle func(*buspb.Batch)) error {
 		handle(b)
 	}
 	return receive.Each(f.stream, func(b *buspb.Batch) error {
-		handle(b)
-		return nil
+		b, err := bus.Decompress(b)
+		if err == nil {
+			handle(b)
+		}
+		return err
 	})
 }
 

@@ -12,10 +12,12 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -28,6 +30,8 @@ type fakeStore struct {
 	storepb.UnimplementedStoreServer
 	delay  time.Duration
 	purged int64
+	// compressed is the feed of a caller that accepts compression.
+	compressed []*buspb.Batch
 }
 
 func (s fakeStore) History(r *storepb.HistoryRequest, stream storepb.Store_HistoryServer) error {
@@ -53,7 +57,13 @@ func (s fakeStore) Follow(r *storepb.FollowRequest, stream storepb.Store_FollowS
 	if int64(r.After.Index) < s.purged {
 		return errs.ErrFollowBehind
 	}
-	return stream.Send(&buspb.Batch{})
+	if !r.Compression || s.compressed == nil {
+		return stream.Send(&buspb.Batch{})
+	}
+	for _, b := range s.compressed {
+		err = errors.Join(err, stream.Send(b))
+	}
+	return err
 }
 
 // fakeLeader reports a fixed list of members, of which member 1 leads.
@@ -167,4 +177,23 @@ func TestFollowWaitsBrieflyForAStoreThatHasThePosition(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFollowDecompressesAndEndsAtACorruptBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		want := &buspb.Batch{Revisions: []*buspb.Revision{{Events: []*buspb.Event{{Kv: make([]byte, 8<<10)}}}}}
+		valid := bus.Compress(want)
+		corrupt := bus.Compress(want)
+		corrupt.CompressedChecksum++
+		s := startStores(t, [3]fakeStore{{compressed: []*buspb.Batch{valid, valid, corrupt, valid}}})
+		feed, err := s.Follow(t.Context(), logid.ID{Epoch: 1, Index: 7, Term: 1})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var equal []bool
+		err = bus.Each(feed, func(b *buspb.Batch) { equal = append(equal, proto.Equal(b, want)) })
+		if fmt.Sprint(equal) != "[true true]" || !strings.Contains(fmt.Sprint(err), "checksum") {
+			t.Errorf("the batches are correct: %v; the feed ended with %v", equal, err)
+		}
+	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
@@ -33,6 +34,8 @@ type Publisher struct {
 	Failed  prometheus.Counter // and those that went nowhere
 	// ChangedKeys summarizes the keys that have changed after a position, up to a revision.
 	ChangedKeys func(ctx context.Context, since bus.Position, through int64) (*buspb.KeySummary, error)
+
+	compressed compressedBatches
 }
 
 // Run publishes to the bus while the store is told to, until ctx ends. What was
@@ -116,9 +119,15 @@ func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, o *outage) {
 }
 
 // Follow sends every batch after the position req.After. Without that position, it begins with firstBatch.
+// It compresses batches for a caller that accepts them and is in another process.
 func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
 	ctx := g.Context()
 	after := logid.FromProto(req.After)
+	_, remote := peer.FromContext(ctx)
+	if remote && req.Compression {
+		g = compressingStream{g, p}
+		defer p.compressed.trim(p.Ring) // runs after leave
+	}
 	received, leave := p.Ring.join(after.Index)
 	defer leave()
 	v := p.Ring.after(after.Index)
