@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/filesys"
@@ -214,5 +215,12 @@ func (p *process) Publish(ctx context.Context, b *buspb.Batch) error {
 	if p.killed.Load() || m.runs == runsStored && m.world.network.isCut(route{m.name, busHost, m.name}) {
 		return nil
 	}
-	return p.machine.world.bus.Publish(ctx, b)
+	if m.world.settings.CompressesBus {
+		received, err := bus.Decompress(bus.Compress(b))
+		if err != nil {
+			m.world.fail("decompressing a batch failed: %v", err)
+		}
+		b = received
+	}
+	return m.world.bus.Publish(ctx, b)
 }

@@ -53,6 +53,8 @@ type settings struct {
 	// Bus is true if the separate gateways use a change feed, which disturbs FeedFaults percent of the batches.
 	Bus        bool
 	FeedFaults int
+	// CompressesBus passes the batches of that feed through the compression of NATS. Follow streams always use it.
+	CompressesBus bool
 	// Latency and SyncTime are the times of a message and of a sync without a fault.
 	Latency, SyncTime time.Duration
 	// Distant puts the clients next to every machine, while the machines are far apart. The calls are frequent, so
@@ -168,6 +170,7 @@ func (s *settings) extend(r *rand.Rand) {
 		s.Engines = append(s.Engines, stored.EnginePebble)
 	}
 	s.chooseLimits(r)
+	s.CompressesBus = r.IntN(2) == 0
 }
 
 // chooseLimits draws the disk of the Raft log, its limits and the bounds.
