@@ -5,7 +5,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
@@ -21,7 +20,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	if reason, err := m.checkPut(present{m}, r); err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
-	prev, err := present{m}.Get(r.key)
+	prev, err := m.replacedBy(r)
 	if err != nil {
 		return result{}, err
 	}
@@ -29,7 +28,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	m.commit()
 	var response []byte
 	if r.prevKV && prev.Exists() {
-		response = kv.AppendField(make([]byte, 0, kv.FieldSize(&prev)), fieldPutPrevKV, &prev)
+		response = kv.AppendField(make([]byte, 0, kv.FieldSize(&prev.Item)), fieldPutPrevKV, &prev.Item)
 	}
 	return result{body: response}, nil
 }
@@ -64,7 +63,7 @@ func (m *Machine) checkPut(src kv.Source, r *putRequest) (reason, err error) {
 }
 
 // gatherPut adds the put to the command's changes.
-func (m *Machine) gatherPut(r *putRequest, prev keyspace.Item) {
+func (m *Machine) gatherPut(r *putRequest, prev replaced) {
 	value, lease := r.value, r.lease
 	if r.ignoreValue {
 		value = prev.Value
