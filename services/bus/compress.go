@@ -6,14 +6,13 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/bits"
-	"sync"
 
 	"github.com/klauspost/compress/s2"
-	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/internal/batchwire"
+	"github.com/quartet-kv/quartet/services/internal/buffers"
 )
 
 const (
@@ -24,15 +23,6 @@ const (
 	// partBytes is the size from which no further revision joins a part of a batch (compressInParts).
 	partBytes = 192 << 10
 )
-
-// compressionBuffers has one tier for each power of two from 4 KiB to 1 MiB. The garbage collector frees unused buffers.
-var compressionBuffers = sync.OnceValue(func() mem.BufferPool {
-	pool, err := mem.NewBinaryTieredBufferPool(12, 13, 14, 15, 16, 17, 18, 19, 20)
-	if err != nil {
-		panic("bus: invalid buffer sizes: " + err.Error())
-	}
-	return pool
-})
 
 // Compress returns the form in which b travels to another process. That is b itself, unless compression saves at least
 // a third of its size. The receiver must call Decompress. A receiver that does not reads the batch from a store.
@@ -58,7 +48,7 @@ func Compress(b *buspb.Batch) *buspb.Batch {
 // small. Concatenated protobuf messages decode as one message.
 func compressInParts(b *buspb.Batch) ([]byte, error) {
 	var blocks [][]byte
-	pool := compressionBuffers()
+	var pool buffers.Pool
 	part := withoutRevisions(b)
 	for rest := b.Revisions; len(rest) > 0; part = new(buspb.Batch) {
 		n := 1
