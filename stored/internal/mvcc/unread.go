@@ -31,7 +31,8 @@ func (s *State) UnreadSize(r *etcdserverpb.RangeRequest, bytesMax int) (size Unr
 		return size
 	}
 	var chunk []keyspace.Item
-	for left, more := r.Limit, true; more && size.Response <= bytesMax; left -= chunkKeys {
+	more := true
+	for left := r.Limit; more && size.Response <= bytesMax; left -= chunkKeys {
 		before := size.Rows
 		want := chunkKeys
 		if r.Limit > 0 {

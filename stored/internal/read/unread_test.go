@@ -41,7 +41,8 @@ func TestLargePageIsRecognizedWithoutFileReads(t *testing.T) {
 	s.Checkpoint()
 	server := NewServer(s.State, 1<<30, nil, Metrics{Ranges: prometheus.NewCounter(prometheus.CounterOpts{})})
 	for _, r := range []*etcdserverpb.RangeRequest{{}, {Limit: 200}, {Limit: 200, Revision: s.View().Revision - 1}} {
-		r.Key, r.RangeEnd = []byte("n"), []byte("o")
+		r.Key = []byte("n")
+		r.RangeEnd = []byte("o")
 		reads.Store(0)
 		result := evaluateRequest(t, server, r)
 		if !result.Large || reads.Load() != 0 {
