@@ -181,7 +181,8 @@ func (s *settings) chooseLimits(r *rand.Rand) {
 	}
 	s.LogBytesMax = pick[int64](r, 0, 0, 4*mib)
 	// A state transfer starts again if the writes during it outgrow the log's share. That is a stated limit, and no finding.
-	if s.ExportRate == mib && (s.LogDiskBytes != 0 || s.LogBytesMax != 0) {
+	slowTransfer := s.ExportRate == mib || (s.SegmentBytes == 64*kib && s.SyncTime >= 30*time.Millisecond)
+	if slowTransfer && (s.LogDiskBytes != 0 || s.LogBytesMax != 0) {
 		s.BallastBytes = min(s.BallastBytes, 20*kib)
 	}
 	s.Bounds = bounds{
