@@ -33,8 +33,8 @@ type Snapshot struct {
 	sorting  bool // the items of Ascend may lack their values
 	kept     bool // the caller keeps all items of Ascend, so their bytes count as steps
 	// buffer is the memory for the next value. If transient is true, the value after it overwrites it.
-	transient bool
 	buffer    []byte
+	transient bool
 	// applying is true for the state machine, whose reads do not fill the value cache.
 	applying bool
 	// missed are the items that Finish offers to the value cache.

@@ -10,11 +10,11 @@ import (
 // rowOverheadBytes is the most that a row adds to its key and its value.
 const rowOverheadBytes = 64
 
-// UnreadSize describes the values that a range would read from files.
+// UnreadSize describes a range before its values are read from files.
 type UnreadSize struct {
 	// Response is a lower bound of the response's size.
 	Response int
-	// Rows is the memory for the rows of these values.
+	// Rows is the memory for the rows that will be read.
 	Rows int
 }
 
@@ -50,10 +50,13 @@ func (s *State) UnreadSize(r *etcdserverpb.RangeRequest, bytesMax int) (size Unr
 	return size
 }
 
-// add counts the newest version of a key, if a read at a revision returns it and the keyspace lacks its value.
+// add counts the newest version of a key, if a read at a revision returns it.
 func (size *UnreadSize) add(it *keyspace.Item, revision int64) {
-	if it.ValueOmitted && (revision <= 0 || it.Mod <= revision) {
-		size.Response += kv.FieldSize(it) + int(it.OmittedBytes)
+	if !it.Exists() || (revision > 0 && it.Mod > revision) {
+		return
+	}
+	size.Response += kv.FieldSize(it) + int(it.OmittedBytes)
+	if it.ValueOmitted {
 		size.Rows += len(it.Key) + int(it.OmittedBytes) + rowOverheadBytes
 	}
 }

@@ -108,3 +108,24 @@ func TestValuesOfAllSizesOutliveLaterReads(t *testing.T) {
 		}
 	}
 }
+
+func TestEstimateCountsCachedValues(t *testing.T) {
+	const keys, cachedBytes, unreadBytes = 320, 1000, 1100
+	s, _ := withLargeValues(t)
+	random := rand.NewChaCha8([32]byte{3})
+	for i := range keys {
+		size := cachedBytes
+		if i%16 == 0 {
+			size = unreadBytes
+		}
+		putRandom(s, random, numberedKey(i), size)
+	}
+	for i := range keys {
+		_, err := s.At(0).Get(numberedKey(i))
+		must(t, err)
+	}
+	got := s.UnreadSize(&etcdserverpb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o")}, 10*cachedBytes)
+	if got.Rows == 0 || got.Rows > 3*unreadBytes || got.Response <= 10*cachedBytes {
+		t.Errorf("the estimate %+v has not ended after the first chunk, which has two unread values", got)
+	}
+}
