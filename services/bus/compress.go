@@ -24,18 +24,16 @@ const (
 	partBytes = 192 << 10
 )
 
+var errIncompressible = errors.New("bus: compression saves too little")
+
 // Compress returns the form in which b travels to another process. That is b itself, unless compression saves at least
 // a third of its size. The receiver must call Decompress. A receiver that does not reads the batch from a store.
 func Compress(b *buspb.Batch) *buspb.Batch {
-	if !Compressible(b) {
-		return b
-	}
-	size := proto.Size(b)
-	if size > decompressedBytesMax {
+	if !Compressible(b) || proto.Size(b) > decompressedBytesMax {
 		return b
 	}
 	block, err := compressInParts(b)
-	if err != nil || len(block) > size-size/3 {
+	if err != nil {
 		return b
 	}
 	c := ToPull(b)
@@ -45,10 +43,11 @@ func Compress(b *buspb.Batch) *buspb.Batch {
 }
 
 // compressInParts returns the S2 block of an encoded batch. It encodes a few revisions at a time, so that its buffers stay
-// small. Concatenated protobuf messages decode as one message.
+// small. Concatenated protobuf messages decode as one message. It gives up as soon as the parts so far have not saved a third.
 func compressInParts(b *buspb.Batch) ([]byte, error) {
 	var blocks [][]byte
 	var pool buffers.Pool
+	surplus := 0 // the bytes saved beyond a third
 	part := withoutRevisions(b)
 	for rest := b.Revisions; len(rest) > 0; part = new(buspb.Batch) {
 		n := 1
@@ -63,7 +62,13 @@ func compressInParts(b *buspb.Batch) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		blocks = append(blocks, bytes.Clone(s2.Encode((*buffer)[size:], plain)))
+		block := s2.Encode((*buffer)[size:], plain)
+		surplus += size - size/3 - len(block)
+		if surplus < 0 {
+			pool.Put(buffer)
+			return nil, errIncompressible
+		}
+		blocks = append(blocks, bytes.Clone(block))
 		pool.Put(buffer)
 	}
 	return s2.ConcatBlocks(nil, blocks...)

@@ -51,6 +51,7 @@ func TestOnlyLargeCompressibleValuesAreCompressed(t *testing.T) {
 		"random, repeated":       {batch: updates(random, random, random)},
 		"mostly random":          {batch: updates(random, text(2<<10))},
 		"random text":            {batch: updates(base64.StdEncoding.AppendEncode(nil, random)), attempted: true},
+		"random text first":      {batch: updates(base64.StdEncoding.AppendEncode(nil, noise(partBytes)), text(2<<20)), attempted: true},
 		"text":                   {updates(text(2 << 10)), true, true},
 		"mostly text":            {updates(text(20<<10), random), true, true},
 		"several parts":          {updates(slices.Repeat([][]byte{text(20 << 10), text(9 << 10)}, 50)...), true, true},
