@@ -91,7 +91,7 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Cla
 // answerRange returns a response that owns body, so gRPC releases body after the send.
 func (s *Server) answerRange(revision int64, term uint64, body []byte) *codec.Response {
 	r := s.Edge.Answer(revision, term, body)
-	r.Spent = len(r.Parts) > 1
+	r.Spent = len(r.Parts) > 1 // a short body has been copied behind the header
 	return r
 }
 

@@ -68,7 +68,7 @@ func (Pool) Put(b *[]byte) {
 	if invariant.On || testing.Testing() {
 		overwrite(whole)
 	}
-	clear(whole[capacity-len(mark):]) // a second Put must not give the buffer to two owners
+	clear(whole[capacity-len(mark):]) // so Put ignores a buffer that is already in the pool
 	class.Put(b)
 }
 
