@@ -210,7 +210,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, s.receiver.Local, cmp.Or(cfg.ExportBytesPerSecond, defaultExportRate), m.exported, deps.Log)
 	in.compact = compact.New(compact.Deps{
 		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions, Metrics: m.compactions,
-		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock, CompleteFeed: ring.Complete,
+		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock,
 	})
 	in.quota = s.monitor(in)
 	in.hashcheck = s.comparer(in)

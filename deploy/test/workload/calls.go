@@ -66,7 +66,6 @@ func (w *Workload) startCalls(ctx context.Context, all []*clientv3.Client) {
 // user is one of the clients.
 type user struct {
 	asClientv3 bool // describes the latest call
-	terse      bool // describes the latest put
 
 	*load
 	id   int
@@ -113,10 +112,7 @@ func (u *user) span() span {
 
 func (u *user) get() op { return op{verb: get, span: u.span(), limit: u.r.IntN(keys)} }
 
-func (u *user) put(key int) op {
-	u.terse = !u.terse
-	return op{verb: put, span: only(key), leased: u.r.IntN(3) == 0, terse: u.terse}
-}
+func (u *user) put(key int) op { return op{verb: put, span: only(key), leased: u.r.IntN(3) == 0} }
 
 // writes puts a key, puts or removes others, and reads, in any order.
 func (u *user) writes() []op {

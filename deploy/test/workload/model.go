@@ -43,8 +43,6 @@ type op struct {
 	span
 	limit  int  // get; 0 is none
 	leased bool // put
-	// terse is true for a put that does not ask for the previous key-value. Only watchers then need that value.
-	terse bool
 }
 
 // condition is about each key of a span that is there: it has a value, or, if none is
@@ -159,11 +157,7 @@ func (s *state) call(c call, revision int64) (outcome, []result) {
 	}
 	var results []result
 	for _, o := range ops {
-		var r result
-		if !o.terse {
-			r = s.find(o.span, o.limit)
-		}
-		results = append(results, r)
+		results = append(results, s.find(o.span, o.limit))
 		s.apply(c, o, revision)
 	}
 	return outcome, results

@@ -150,7 +150,7 @@ func (c call) encode(o op) *pb.RequestOp {
 	case get:
 		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, RangeEnd: end, Limit: int64(o.limit)}}}
 	case put:
-		r := &pb.PutRequest{Key: key, Value: []byte(c.value), PrevKv: !o.terse}
+		r := &pb.PutRequest{Key: key, Value: []byte(c.value), PrevKv: true}
 		if o.leased {
 			r.Lease = c.group.lease()
 		}

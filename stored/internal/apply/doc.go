@@ -51,12 +51,6 @@
 // The call then reports a summary of the changed keys instead of its events, and gateways read the events
 // from the history. The rows, the hash and the responses are the same in both cases.
 //
-// # Previous values
-//
-// A put needs only the metadata of the version that it replaces. If only the event needs the value, and the keyspace
-// lacks it, Apply lists the event in Effects.Deferred instead of reading the value (previous.go). Every limit counts
-// such a value as if it had been read. Deletes always read their previous values.
-//
 // # Cost of a transaction
 //
 // An operation finds the earlier changes of its transaction in an index (overlay.go). Its cost grows with the keys

@@ -72,8 +72,6 @@ type Effects struct {
 	Prev, At     logid.ID
 	PrevRevision int64
 	Revisions    []*buspb.Revision
-	// Deferred has the events of Revisions that lack their previous values. Nobody may receive them before its Load.
-	Deferred Deferred
 	// Omitted has the changed keys if the events were too large to keep, and is nil otherwise. Revisions is empty
 	// then, and gateways read the history.
 	Omitted *bus.Summarizer
@@ -82,7 +80,7 @@ type Effects struct {
 	// Txns counts transactions that ran more than one operation, as etcd does; Ranges those
 	// operations of any transaction that read.
 	Txns, Ranges int
-	// Bytes is about what Revisions take with all previous values, unless the events are omitted.
+	// Bytes is about what Revisions take, unless the events are omitted.
 	Bytes int
 	// Outcomes are valid until the next call of Apply.
 	Outcomes []outcome.Effect

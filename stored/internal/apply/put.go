@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 )
 
@@ -20,7 +21,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	if reason, err := m.checkPut(present{m}, r); err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
-	prev, err := m.replacedBy(r)
+	prev, err := present{m}.Get(r.key)
 	if err != nil {
 		return result{}, err
 	}
@@ -28,7 +29,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	m.commit()
 	var response []byte
 	if r.prevKV && prev.Exists() {
-		response = kv.AppendField(make([]byte, 0, kv.FieldSize(&prev.Item)), fieldPutPrevKV, &prev.Item)
+		response = kv.AppendField(make([]byte, 0, kv.FieldSize(&prev)), fieldPutPrevKV, &prev)
 	}
 	return result{body: response}, nil
 }
@@ -63,7 +64,7 @@ func (m *Machine) checkPut(src kv.Source, r *putRequest) (reason, err error) {
 }
 
 // gatherPut adds the put to the command's changes.
-func (m *Machine) gatherPut(r *putRequest, prev replaced) {
+func (m *Machine) gatherPut(r *putRequest, prev keyspace.Item) {
 	value, lease := r.value, r.lease
 	if r.ignoreValue {
 		value = prev.Value

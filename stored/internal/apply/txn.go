@@ -194,7 +194,7 @@ func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	if changed && (!t.v2 || w.changes[earlier].puts()) {
 		return rpctypes.ErrGRPCDuplicateKey, nil
 	}
-	prev, err := t.m.replacedBy(put)
+	prev, err := t.src.Get(put.key)
 	if err != nil {
 		return nil, err
 	}
@@ -202,11 +202,11 @@ func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 		_, changed = w.overlay.get(w.changes, put.key)
 	}
 	if changed {
-		return t.recreate(put, prev.Item), nil
+		return t.recreate(put, prev), nil
 	}
 	t.m.gatherPut(put, prev)
 	if put.prevKV && prev.Exists() {
-		o.prev = t.keep([]keyspace.Item{prev.Item})
+		o.prev = t.keep([]keyspace.Item{prev})
 	}
 	return nil, nil
 }
@@ -223,13 +223,13 @@ func (t *txn) recreate(put *putRequest, stored keyspace.Item) error {
 	}
 	w := &t.m.write
 	earlier, changed := w.find(put.key)
-	t.m.gatherPut(put, replaced{})
+	t.m.gatherPut(put, keyspace.Item{})
 	last := len(w.changes) - 1
 	if changed && w.changes[earlier].replacedBy == 0 {
 		w.changes[earlier].replacedBy = last
 	}
 	w.changes[last].prev = keyspace.Item{Version: stored.Version, Lease: stored.Lease}
-	w.changes[last].prevBytes = storedSize(&stored)
+	w.changes[last].prevBytes = kv.Size(&stored)
 	w.recreated = w.recreated || stored.Exists()
 	return nil
 }

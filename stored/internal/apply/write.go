@@ -15,7 +15,6 @@ import (
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/row"
-	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
 const (
@@ -58,9 +57,7 @@ type change struct {
 	encoded    []byte // the item's, or what a delete's event carries
 	// prevBytes is the encoded size of prev, whose value is dropped if no event needs it.
 	prevBytes int
-	// prevLocation leads to the value of prev, if a put has omitted that value.
-	prevLocation rowstore.Location
-	sweep        *sweep // if set, the other fields are empty
+	sweep     *sweep // if set, the other fields are empty
 	// replacedBy is the index of the next change of the same key, or 0. A revision has only the last change of each
 	// key. The earlier changes stay in the list for the ranges between them.
 	replacedBy int
@@ -72,11 +69,7 @@ type change struct {
 func (c *change) puts() bool { return c.item.Exists() && c.replacedBy == 0 }
 
 // follow gives a change the previous version of the change that it replaces.
-func (c *change) follow(earlier *change) {
-	c.prev = earlier.prev
-	c.prevBytes = earlier.prevBytes
-	c.prevLocation = earlier.prevLocation
-}
+func (c *change) follow(replaced *change) { c.prev, c.prevBytes = replaced.prev, replaced.prevBytes }
 
 // storedSize returns the encoded size of an item with its value, also if that is omitted.
 func storedSize(it *keyspace.Item) int {
@@ -140,17 +133,17 @@ func (w *write) add(c change) {
 
 // put adds the put of a key, whose bytes need not outlive the command. It keeps the previous value only
 // if withEvent is true.
-func (w *write) put(key, value []byte, lease, revision int64, prev replaced, withEvent bool) {
+func (w *write) put(key, value []byte, lease, revision int64, prev keyspace.Item, withEvent bool) {
 	it := keyspace.Item{Key: key, Value: value, Create: revision, Mod: revision, Version: 1, Lease: lease}
 	if prev.Exists() {
 		it.Create, it.Version = prev.Create, prev.Version+1
-		w.bytes += heldBytes(&prev.Item)
+		w.bytes += heldBytes(&prev)
 	}
 	encoded := kv.Encode(&it)
 	// The item lives in the encoded form from here on.
 	own, err := kv.Parse(encoded)
 	invariant.Check(err == nil, "encoded key-value does not parse: %v", err)
-	c := change{key: own.Key, item: own, prev: prev.Item, encoded: encoded, prevBytes: storedSize(&prev.Item), prevLocation: prev.location}
+	c := change{key: own.Key, item: own, prev: prev, encoded: encoded, prevBytes: kv.Size(&prev)}
 	if !withEvent {
 		c.prev.Key, c.prev.Value = nil, nil
 	}
@@ -218,7 +211,6 @@ func (m *Machine) omitEvents() {
 		}
 	}
 	e.Revisions = nil
-	e.Deferred = nil
 }
 
 // toKeyspace makes the changes visible to readers, all at once.
@@ -347,17 +339,14 @@ func (m *Machine) count(c *change) {
 	}
 }
 
-// toEvents encodes the events of a revision, once for all watchers. It defers the previous values that are omitted.
+// toEvents encodes what watchers are told, once for all of them.
 func (m *Machine) toEvents(changes []change) {
 	r, events := newRevision(len(changes))
 	r.Revision = m.meta.Revision
 	for i := range changes {
 		c, e := &changes[i], &events[i]
 		e.Key, e.Kv, e.Delete = c.key, c.encoded, !c.item.Exists()
-		if c.prev.ValueOmitted {
-			m.effects.Deferred = append(m.effects.Deferred, deferredEvent{e, c.prevLocation, m.pos.Stamp - 1})
-			m.effects.Bytes += c.prevBytes
-		} else if c.prev.Exists() {
+		if c.prev.Exists() {
 			e.PrevKv = kv.Encode(&c.prev)
 		}
 		m.effects.Bytes += len(e.Key) + len(e.Kv) + len(e.PrevKv) + eventOverheadBytes

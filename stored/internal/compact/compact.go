@@ -8,8 +8,8 @@
 //  1. Wait for a checkpoint of the compacting command. A store that loses the command in a power
 //     cut must still be able to read the older revisions.
 //  2. Wait until no up-to-date watcher (mvcc.Retention), state transfer or snapshot needs the obsolete
-//     versions, and read those that the change feed's ring still lacks as previous values. Then announce the
-//     revision to readers (mvcc.State.Purging), so that a read below it returns etcd's error.
+//     versions. Then announce the revision to readers (mvcc.State.Purging), so that a read below it
+//     returns etcd's error.
 //  3. Purge the index, and notify the callers of Wait.
 //  4. Rewrite the segments and merge the engine's tables, if enough of them is garbage.
 //
@@ -45,9 +45,6 @@ type Deps struct {
 	State *mvcc.State
 	// Sync returns when a checkpoint covers an index.
 	Sync func(ctx context.Context, index logid.Index) error
-	// CompleteFeed reads the previous values that the change feed's events up to a revision lack. The feed has all
-	// entries that a checkpoint covers.
-	CompleteFeed func(ctx context.Context, revision int64) error
 	// Begin calls begin as soon as no export reads the state below a stamp.
 	Begin func(ctx context.Context, spared engine.Stamp, begin func()) error
 	// Free returns the free disk space. AmpleBytes is the free space at which the NOSPACE alarm clears.
@@ -151,10 +148,6 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 		return err
 	}
 	if err := c.State.Retention.Wait(ctx, view.Compact); err != nil {
-		return err
-	}
-	err := c.CompleteFeed(ctx, view.Compact)
-	if err != nil {
 		return err
 	}
 	floor, err := c.State.StampOf(view.Compact)

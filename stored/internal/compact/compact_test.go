@@ -55,16 +55,15 @@ func open(t *testing.T, disk *rowstoretest.Disk) *store {
 	s := &store{Store: applytest.Load(t, disk.Open(t)), t: t, disk: disk}
 	s.free.Store(1 << 40)
 	s.compactor = compact.New(compact.Deps{
-		State:        s.State,
-		Sync:         func(context.Context, logid.Index) error { return s.Checkpoint() },
-		CompleteFeed: func(context.Context, int64) error { return nil },
-		Begin:        func(_ context.Context, _ engine.Stamp, begin func()) error { begin(); return nil },
-		Free:         func() (int64, error) { return s.free.Load(), nil },
-		AmpleBytes:   ampleBytes,
-		Clock:        clock.Real(),
-		Log:          slog.New(slog.NewTextHandler(&s.log, nil)),
-		Versions:     &s.purged,
-		Metrics:      compact.NewMetrics(prometheus.NewRegistry()),
+		State:      s.State,
+		Sync:       func(context.Context, logid.Index) error { return s.Checkpoint() },
+		Begin:      func(_ context.Context, _ engine.Stamp, begin func()) error { begin(); return nil },
+		Free:       func() (int64, error) { return s.free.Load(), nil },
+		AmpleBytes: ampleBytes,
+		Clock:      clock.Real(),
+		Log:        slog.New(slog.NewTextHandler(&s.log, nil)),
+		Versions:   &s.purged,
+		Metrics:    compact.NewMetrics(prometheus.NewRegistry()),
 	})
 	return s
 }

@@ -16,9 +16,6 @@
 // it cannot recognize another cluster. A non-empty store beside a new log therefore proves that the
 // member has lost an earlier log.
 //
-// The pipeline reads the previous values of events only while the store publishes or has a follower. Otherwise it
-// leaves these reads to the ring, which makes them if a batch is ever needed.
-//
 // The view is unconfirmed until the local member reports that a leader has accepted its log.
 //
 // # Invariants

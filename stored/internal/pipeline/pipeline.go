@@ -234,15 +234,10 @@ func eachTerm(r *consensuspb.DeliverResponse, apply func(*consensuspb.DeliverRes
 	return nil
 }
 
-// applyResponse applies a response and publishes its effects. While the change feed has a receiver, it also reads the
-// previous values, so that these reads slow the writes instead of leaving the receiver behind.
+// applyResponse applies a response and publishes its effects.
 func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	start, began := p.Clock.Now(), time.Now()
 	effects, err := p.Machine.Apply(r)
-	if err == nil && (r.Publish || p.Ring.Followed()) {
-		err = effects.Deferred.Load(p.State.Rows)
-		effects.Deferred = nil
-	}
 	if err != nil {
 		return err
 	}
@@ -275,11 +270,7 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	if batch.Omitted != nil {
 		batchBytes = bus.SizeOf(batch)
 	}
-	if deferred := effects.Deferred; deferred != nil {
-		p.Ring.AddIncomplete(batch, batchBytes, func() error { return deferred.Load(p.State.Rows) })
-	} else {
-		p.Ring.Add(batch, batchBytes, r.Publish)
-	}
+	p.Ring.Add(batch, batchBytes, r.Publish)
 	p.Leases.Add(effects, view)
 }
 

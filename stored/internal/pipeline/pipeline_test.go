@@ -42,7 +42,6 @@ type rig struct {
 	consensuspb.UnimplementedConsensusServer
 	*Pipeline
 	responses chan *consensuspb.DeliverResponse
-	publishes bool
 }
 
 func (r *rig) Deliver(stream consensuspb.Consensus_DeliverServer) error {
@@ -61,7 +60,7 @@ func (r *rig) Deliver(stream consensuspb.Consensus_DeliverServer) error {
 
 // newRig returns a pipeline that is not running.
 func newRig(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) *rig {
-	state := mvcc.New(keyspace.New(keyspace.Config{ValueCacheBytes: 1 << 10}), disk.Open(t), mvcc.View{})
+	state := mvcc.New(keyspace.New(keyspace.Config{}), disk.Open(t), mvcc.View{})
 	machine, err := apply.Load(state, mvcc.View{})
 	if err != nil {
 		t.Fatal(err)
@@ -115,7 +114,7 @@ func deliver(t *testing.T, p *rig, index uint64, key, value string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.responses <- &consensuspb.DeliverResponse{Epoch: 1, Publish: p.publishes, Entries: []*consensuspb.Entry{{Index: index, Term: 1, Payload: payload}}}
+	p.responses <- &consensuspb.DeliverResponse{Epoch: 1, Entries: []*consensuspb.Entry{{Index: index, Term: 1, Payload: payload}}}
 	synctest.Wait()
 }
 

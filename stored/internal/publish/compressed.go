@@ -87,14 +87,3 @@ func (c *compressedBatches) trimLocked(ring *Ring) {
 		c.entries = c.entries[1:]
 	}
 }
-
-// receivedByAll returns the index up to which every follower has received the batches.
-func (r *Ring) receivedByAll() uint64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	received := r.mu.end.At.GetIndex()
-	for follower := range r.mu.followers {
-		received = min(received, follower.Load())
-	}
-	return received
-}

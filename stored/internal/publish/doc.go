@@ -20,8 +20,6 @@
 //  3. No reader of the ring can block the pipeline.
 //  4. While nothing is applied, the publisher and each follower's stream send a heartbeat every
 //     HeartbeatEvery.
-//  5. A batch may enter the ring without its previous values, but counts at its full size. The first reader of the batch
-//     completes it from the row store, and so does the compactor before it purges these values (incomplete.go).
 //
 // # Goroutines
 //

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/invariant"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -18,8 +17,6 @@ type Ring struct {
 	bytesMax int
 	// bytesKept is the size above which the ring drops the batches that all followers have received.
 	bytesKept int
-	// completing is held while the previous values of a batch are read. Adding a batch never waits for it.
-	completing filesys.Mutex
 
 	mu struct {
 		sync.Mutex
@@ -37,8 +34,6 @@ type Ring struct {
 type ringEntry struct {
 	batch *buspb.Batch
 	bytes int
-	// completion is nil if the batch was complete when it was added.
-	completion *completion
 }
 
 // NewRing returns an empty ring at the state of a heartbeat. The ring keeps bytesKept of batches for followers
@@ -55,15 +50,9 @@ func NewRing(bytesKept, bytesMax int, at *buspb.Batch) *Ring {
 // BytesMax returns the size above which the ring drops batches that a gateway may still need.
 func (r *Ring) BytesMax() int { return r.bytesMax }
 
-// Add appends a batch whose events take about the given bytes. A batch without entries only updates the ring's state.
-// The caller holds the pipeline's lock.
+// Add appends a batch, whose events take about the given bytes. An empty one
+// that goes nowhere only renews the state. The caller holds the pipeline's lock.
 func (r *Ring) Add(b *buspb.Batch, bytes int, publish bool) {
-	r.add(ringEntry{batch: b, bytes: bytes}, publish)
-}
-
-func (r *Ring) add(e ringEntry, publish bool) {
-	b := e.batch
-	e.bytes += batchOverheadBytes
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	invariant.Check(b.PrevIndex == r.mu.end.At.Index, "batch after %d added at %d", b.PrevIndex, r.mu.end.At.Index)
@@ -75,8 +64,8 @@ func (r *Ring) add(e ringEntry, publish bool) {
 	r.mu.publish = publish
 	r.mu.end = heartbeat(b)
 	if b.At.Index > b.PrevIndex {
-		r.mu.entries = append(r.mu.entries, e)
-		r.mu.bytes += e.bytes
+		r.mu.entries = append(r.mu.entries, ringEntry{b, bytes + batchOverheadBytes})
+		r.mu.bytes += bytes + batchOverheadBytes
 		r.trimLocked()
 		changed = true
 	}
@@ -100,12 +89,24 @@ func (r *Ring) join(index logid.Index) (received *atomic.Uint64, leave func()) {
 	}
 }
 
-// trimLocked drops the oldest batches that exceed a limit, but keeps the last batch.
-func (r *Ring) trimLocked() {
+// receivedByAll returns the index up to which every follower has received the batches.
+func (r *Ring) receivedByAll() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.receivedLocked()
+}
+
+func (r *Ring) receivedLocked() uint64 {
 	received := r.mu.end.At.GetIndex()
 	for follower := range r.mu.followers {
 		received = min(received, follower.Load())
 	}
+	return received
+}
+
+// trimLocked drops the oldest batches that exceed a limit, but keeps the last batch.
+func (r *Ring) trimLocked() {
+	received := r.receivedLocked()
 	cut := 0
 	for r.mu.bytes > r.bytesKept && cut < len(r.mu.entries)-1 {
 		oldest := &r.mu.entries[cut]
@@ -142,33 +143,18 @@ type view struct {
 // batchesPerLook bounds what one look copies.
 const batchesPerLook = 256
 
-// after returns the state of the ring, and the next complete batches after index. The reader is behind if a batch cannot
-// be completed. The row store has then failed, or the batch has just left the ring and a purge has passed it.
+// after looks at what follows index.
 func (r *Ring) after(index logid.Index) view {
-	v, due := r.look(index)
-	for _, c := range due {
-		err := r.complete(c)
-		if err != nil {
-			v.batches = nil
-			v.behind = true
-			break
-		}
-	}
-	return v
-}
-
-// look returns the view after index, and the completions that its batches need.
-func (r *Ring) look(index logid.Index) (v view, due []*completion) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	v = view{end: r.mu.end, added: r.mu.added, publish: r.mu.publish, chosen: r.mu.chosen, chosenAfter: r.mu.chosenAfter}
+	v := view{end: r.mu.end, added: r.mu.added, publish: r.mu.publish, chosen: r.mu.chosen, chosenAfter: r.mu.chosenAfter}
 	if uint64(index) >= r.mu.end.At.GetIndex() {
-		return v, nil
+		return v
 	}
 	entries := r.mu.entries
 	if len(entries) == 0 || entries[0].batch.PrevIndex > uint64(index) {
 		v.behind = true
-		return v, nil
+		return v
 	}
 	// The first batch that ends beyond index; readers are mostly at the end.
 	at := len(entries)
@@ -177,9 +163,6 @@ func (r *Ring) look(index logid.Index) (v view, due []*completion) {
 	}
 	for _, e := range entries[at:min(len(entries), at+batchesPerLook)] {
 		v.batches = append(v.batches, e.batch)
-		if e.completion != nil {
-			due = append(due, e.completion)
-		}
 	}
-	return v, due
+	return v
 }

@@ -44,9 +44,6 @@
 // a read of an absent key does no I/O at all. A range passes over a block whose table is empty.
 // Reads of old versions and short ranges keep their verified blocks in a cache (blockcache.go).
 //
-// A caller that knows the revision of a version can read it without the index, because the segments are in the order
-// of revisions (locate.go). The key and the revision in the record identify the version.
-//
 // # Purging
 //
 // A version is obsolete at a floor if a newer version of its key is at or below the floor, or if it

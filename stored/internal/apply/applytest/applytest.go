@@ -79,10 +79,6 @@ func (s *Store) applyEntry(batch *logpb.Batch) *apply.Effects {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	err = effects.Deferred.Load(s.Rows)
-	if err != nil {
-		s.t.Fatal(err)
-	}
 	for i := range effects.Outcomes {
 		if e := &effects.Outcomes[i]; e.Kind == outcome.Refused || e.Outcome.Error != "" {
 			s.t.Fatalf("command %d was refused: %s", e.Outcome.Seq, e.Outcome.Error)
