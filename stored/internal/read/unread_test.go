@@ -110,7 +110,9 @@ func TestValuesOfAllSizesOutliveLaterReads(t *testing.T) {
 }
 
 func TestEstimateCountsCachedValues(t *testing.T) {
-	const keys, cachedBytes, unreadBytes = 320, 1000, 1100
+	const keys = 320
+	const cachedBytes = 1000
+	const unreadBytes = 1100
 	s, _ := withLargeValues(t)
 	random := rand.NewChaCha8([32]byte{3})
 	for i := range keys {

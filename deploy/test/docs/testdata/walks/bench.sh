@@ -13,6 +13,7 @@ quartet() { command quartet "$@" --help >/dev/null; }
 {{benchmarks: bench backup}}
 {{benchmarks: bench counts}}
 {{performance: --scenarios capacity}}
+{{performance: --scenarios uncached-pages}}
 {{benchmarks: --scenarios distance}}
 {{benchmarks: --scenarios serial}}
 {{benchmarks: bench leases}}
