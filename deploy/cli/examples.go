@@ -35,6 +35,7 @@ quartet certs --dir certs --hosts db1,db2,db3 --users root,shop
 quartet replace-token-key --endpoints db1:2379,db2:2379,db3:2379 --user root
 quartet health 127.0.0.1:2379
 quartet status db1:2379 --watch
+quartet status db1:2379 --wait 2m
 quartet status -w json --endpoints db1:2379
 quartet usage
 quartet usage /registry/pods/ --limit 20 -w json

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -27,9 +28,10 @@ const statusEvery = 2 * time.Second
 // clearScreen moves to the top of a terminal and clears what is below.
 const clearScreen = "\x1b[H\x1b[J"
 
-// statusCommand prints the overview of a cluster, once or repeatedly.
+// statusCommand prints the overview of a cluster: once, repeatedly, or when the cluster is healthy.
 func statusCommand() *cobra.Command {
 	var flags *clientFlags
+	var wait time.Duration
 	format, watch := "table", false
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -37,17 +39,34 @@ func statusCommand() *cobra.Command {
 		Long: `Asks every given endpoint, and reports from one that has a quorum. It names the endpoints that are
 cut off, fail or serve a different history, so give it the endpoints of all members. The STATE column
 shows a member's problem, or what a joining member is waiting for. If auth is enabled, the command
-requires the root role.`,
+requires the root role.
+
+The first line is the verdict: Healthy, Degraded or Failing. Only with --wait does the exit status
+depend on the verdict.`,
 		SilenceUsage: true, SilenceErrors: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if format != "table" && format != "json" {
 				return fmt.Errorf("--write-out=%s: use table or json", format)
+			}
+			waits := cmd.Flags().Changed("wait")
+			if wait < 0 {
+				return fmt.Errorf("--wait=%v: use a duration of 0 or more, such as 2m", wait)
+			}
+			if waits && watch {
+				return errors.New("--wait and --watch exclude each other: --wait ends when the cluster is healthy, and --watch never ends")
 			}
 			endpoints, err := newSurvey(flags)
 			if err != nil {
 				return err
 			}
 			defer endpoints.close()
+			if waits {
+				last, err := awaitHealth(cmd.Context(), wait, endpoints.ask)
+				if last == nil {
+					return err
+				}
+				return errors.Join(writeStatus(cmd.OutOrStdout(), last, format), err)
+			}
 			for {
 				now, err := endpoints.ask(cmd.Context())
 				switch {
@@ -72,6 +91,7 @@ requires the root role.`,
 	flags = addClientFlags(cmd.Flags())
 	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the output every "+statusEvery.String()+" until interrupted")
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for the verdict Healthy, print the last status, and fail with any other verdict; 0 checks once")
 	return acceptEndpoints(cmd)
 }
 
@@ -96,7 +116,8 @@ func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster
 	return nil, err
 }
 
-// writeStatus prints the overview as JSON, or as text that fits screenWidth.
+// writeStatus prints the overview as JSON, or as text that fits screenWidth: the verdict, the findings, and the tables.
+// Released scripts read the rows of the members and the stores, and count the lines that have a gateway's URL.
 func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	if format == "json" {
 		encoded, err := protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: true}.Marshal(c)
@@ -112,26 +133,23 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	}
 	members := []string{"MEMBER\tRELEASE\tROLE\tCOMMIT\tBEHIND\tSTATE"}
 	stores := []string{"STORE\tENGINE\tLIVE\tHISTORY\tDISK\tSCRUBBED\tREBUILDS"}
-	gateways := []string{"GATEWAY\tBOUND TO\tWATCHERS\tCONNS\tREQ/S\tEVENTS/S\tCLIENTS"}
+	gateways := []string{"GATEWAY\tBOUND\tREQ/S\tWATCHERS\tHITS\tCLIENTS"}
 	byName := func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Name, b.Name) }
 	for _, m := range slices.SortedStableFunc(slices.Values(c.Members), byName) {
 		members = append(members, memberRow(m, c.Findings))
 		stores = append(stores, storeRow(m))
 	}
-	sections := []string{
+	sections := convertEach(append([]string{judgeHealth(c).line}, notices(c)...), wrap)
+	sections = append(sections,
 		wrap(fmt.Sprintf("cluster %s, term %d\nrevision %d (compacted at %d), %s, %s",
 			c.Id, c.Term, c.Revision, c.CompactRevision, english.Plural(int(c.Keys), "key", ""), leases)),
 		fitTable(members), fitTable(stores), fitTable(append(gateways, convertEach(c.Gateways, gatewayRow)...)),
-	}
-	caches := cacheRows(c.Gateways)
-	if len(caches) > 0 {
-		sections = append(sections, fitTable(append([]string{"CACHE\tHIT RATE\tUSED\tCAPACITY\tFILL"}, caches...)))
-	}
-	_, err := fmt.Fprintln(to, strings.Join(append(sections, convertEach(notices(c), wrap)...), "\n\n"))
+	)
+	_, err := fmt.Fprintln(to, strings.Join(sections, "\n\n"))
 	return err
 }
 
-// notices returns the findings and the repairs, which follow the tables.
+// notices returns the findings and the repairs, which follow the verdict.
 func notices(c *gatewaypb.Cluster) (all []string) {
 	marks := map[string]string{"page": "FAILING", "ticket": "DEGRADED", "warning": "WARNING", "info": "OK"}
 	for _, f := range gatewayd.Findings(c) {
@@ -189,25 +207,16 @@ func storeRow(m *gatewaypb.Member) string {
 		size(m.LiveBytes), size(m.DataBytes-min(m.DataBytes, m.LiveBytes)), size(m.DiskBytes), scrubbed(m), m.IndexRebuilds)
 }
 
-// gatewayRow returns a gateway's cells. Each client URL is a cell of the last column, and so gets its own line.
+// gatewayRow returns a gateway's cells. A dash stands for a load that the gateway has not reported, and for the hit rate
+// of a cache without recent reads. Each client URL is a cell of the last column, and so gets its own line.
 func gatewayRow(g *gatewaypb.Gateway) string {
-	load := "-\t-\t-"
-	if l := g.Load; l != nil {
-		load = fmt.Sprintf("%d\t%s\t%s", l.Connections, formatRate(l.Requests), formatRate(l.Events))
+	requests := "-"
+	if g.Load != nil {
+		requests = formatRate(g.Load.Requests)
 	}
-	return fmt.Sprintf("%s\t%s\t%d\t%s\t%s", g.Name, g.Member, g.Watchers, load, strings.Join(g.ClientUrls, "\t"))
-}
-
-// cacheRows returns a row for each gateway that has reported a cache. A cache without recent reads has no hit rate.
-func cacheRows(gateways []*gatewaypb.Gateway) (rows []string) {
-	for _, g := range gateways {
-		c := g.Load.GetCache()
-		if c != nil {
-			fill := percent(float64(c.Bytes), float64(c.CapacityBytes))
-			rows = append(rows, strings.Join([]string{g.Name, percent(c.Hits, c.Hits+c.Misses), size(c.Bytes), size(c.CapacityBytes), fill}, "\t"))
-		}
-	}
-	return rows
+	cache := g.Load.GetCache()
+	hits := percent(cache.GetHits(), cache.GetHits()+cache.GetMisses())
+	return fmt.Sprintf("%s\t%s\t%s\t%d\t%s\t%s", g.Name, g.Member, requests, g.Watchers, hits, strings.Join(g.ClientUrls, "\t"))
 }
 
 // percent rounds down, so that 100% means all.
