@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/stored"
 )
 
 // rootPasswordBytesMax is the limit of bcrypt.
@@ -23,9 +24,6 @@ const rootPasswordBytesMax = 72
 var composeChecks = []string{
 	"leased --consensus=c:1 --store=s:1 --log-level=$QUARTET_LOG_LEVEL " +
 		"--auto-compaction-mode=$QUARTET_AUTO_COMPACTION_MODE --auto-compaction-retention=$QUARTET_AUTO_COMPACTION_RETENTION",
-	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_1",
-	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_2",
-	"stored --member-consensus=c:1 --data-dir=/data --engine=$QUARTET_ENGINE_3",
 	"gatewayd --consensus=c:1 --console-writes=$QUARTET_CONSOLE_WRITES --cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
 	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
 }
@@ -51,9 +49,10 @@ type envCheck struct {
 	members, forget               bool
 
 	warnings    io.Writer
-	settings    map[string]string // as the user wrote them
-	overrides   string            // the text of the user's override files
-	wantsBackup bool              // a setting asks for a backup
+	settings    map[string]string   // as the user wrote them
+	lines       map[string][]string // for each name, the text after "=" in each file
+	overrides   string              // the text of the user's override files
+	wantsBackup bool                // a setting asks for a backup
 }
 
 // checkEnvCommand is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
@@ -82,7 +81,7 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	if c.user != 0 {
 		err = errors.Join(syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
 	}
-	err = errors.Join(err, c.checkNames(), checkTLS(), c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
+	err = errors.Join(err, c.checkNames(), c.checkValues(), checkEngines(), checkTLS(), c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
 	if len(os.Getenv("QUARTET_ROOT_PASSWORD")) > rootPasswordBytesMax {
 		err = errors.Join(err, fmt.Errorf("QUARTET_ROOT_PASSWORD: use at most %d bytes", rootPasswordBytesMax))
 	}
@@ -106,6 +105,20 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 
 func (c *envCheck) warn(format string, args ...any) {
 	fmt.Fprintf(c.warnings, "warning: "+format+"\n", args...)
+}
+
+// checkEngines refuses an engine that this program lacks. It also refuses the memory engine, with which only a new store starts.
+func checkEngines() (err error) {
+	for _, name := range []string{"QUARTET_ENGINE", "QUARTET_ENGINE_1", "QUARTET_ENGINE_2", "QUARTET_ENGINE_3"} {
+		engine := os.Getenv(name)
+		if engine != stored.EngineMemory {
+			err = errors.Join(err, checkCommandLine("stored --member-consensus=c:1 --data-dir=/data --engine=$"+name))
+		} else if !isIgnored(name) {
+			err = errors.Join(err, fmt.Errorf("%s=memory: a store that has data refuses this engine, and a new store loses its data at each stop; "+
+				"use badger or pebble, or for a new, disposable cluster add %[1]s to QUARTET_CHECK_IGNORE", name))
+		}
+	}
+	return err
 }
 
 // checkTLS refuses incomplete TLS settings, and an unusable revocation list.

@@ -24,6 +24,7 @@ var joinedLine = regexp.MustCompile(`(?m)^([^#\n]*=[^#\n]*?)(QUARTET_[A-Z0-9_]+=
 // name, because Compose 1.29 has no optional env_file.
 func (c *envCheck) readSettings() {
 	c.settings = settings.Variables(os.Environ(), "")
+	c.lines = map[string][]string{}
 	found := len(c.dirs) == 0
 	for i, dir := range c.dirs {
 		text := c.readFile(filepath.Join(dir, cmp.Or(os.Getenv("QUARTET_ENV_FILE"), ".env")))
@@ -34,6 +35,13 @@ func (c *envCheck) readSettings() {
 		}
 		for name, value := range lines {
 			c.settings[name] = cmp.Or(value, c.settings[name]) // an empty value in one file must not hide another file's
+		}
+		last := map[string]string{}
+		for _, m := range assignment.FindAllStringSubmatch(text, -1) {
+			last[m[1]] = m[2]
+		}
+		for name, line := range last {
+			c.lines[name] = append(c.lines[name], line)
 		}
 		if i == 0 && c.prefix != "" && lines["COMPOSE_PROFILES"] != "" {
 			c.warn("an include ignores COMPOSE_PROFILES in the clone's .env; set it in the application's .env")
