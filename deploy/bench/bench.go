@@ -15,6 +15,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ import (
 	"log/slog"
 	"math"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +36,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // load is what a workload needs to know.
@@ -92,6 +95,7 @@ type target struct {
 	endpoints []string
 	cluster   *harness.Cluster   // nil if it is not ours
 	clients   []*clientv3.Client // if set, measure uses these instead of new connections
+	sandbox   *sandbox           // set if the cluster is the user's
 }
 
 func targetOf(c *harness.Cluster) *target {
@@ -109,7 +113,12 @@ type sample struct {
 	serverPeak     int64 // bytes, 0 if unknown
 }
 
-// Run measures and returns a row for every workload and target.
+// startedVariable holds the value of --endpoints for a benchmark that another benchmark runs against its own cluster.
+// The child then reads the parent's keys, without a sandbox. A flag would break an older --quartet-binary.
+const startedVariable = "QUARTET_BENCH_STARTED_ENDPOINTS"
+
+// Run measures and returns a row for every workload and target. At cfg.Endpoints it works under a prefix that must be
+// empty, by default /quartet-bench/. It removes its keys and leases there before it returns, even if ctx is canceled.
 func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -119,6 +128,18 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 		var targets []*target
 		if len(cfg.Endpoints) > 0 {
 			targets = append(targets, &target{name: "endpoints", endpoints: cfg.Endpoints})
+		}
+		if len(cfg.Endpoints) > 0 && os.Getenv(startedVariable) != strings.Join(cfg.Endpoints, ",") {
+			s, err := openSandbox(ctx, cfg)
+			if err != nil {
+				return err
+			}
+			defer func() {
+				log.Info("removing the benchmark's keys and leases")
+				failed = errors.Join(failed, s.close(ctx))
+			}()
+			log.Info("loading a running cluster", "endpoints", keytext.HidePasswords(strings.Join(cfg.Endpoints, ",")), "prefix", s.root)
+			targets[0].sandbox = s
 		}
 		for _, kind := range cfg.Targets {
 			c, err := harness.Start(ctx, cfg.options(kind, bins))
@@ -184,11 +205,7 @@ func connect(ctx context.Context, cfg Config, tg *target) ([]*clientv3.Client, e
 	}
 	var clients []*clientv3.Client
 	for i := range cfg.Conns {
-		cl, err := clientv3.New(clientv3.Config{
-			Endpoints:   []string{endpoints[i%len(endpoints)]},
-			DialTimeout: dialWithin,
-			Logger:      zap.NewNop(),
-		})
+		cl, err := tg.connect(ctx, endpoints[i%len(endpoints)])
 		if err != nil {
 			return clients, err
 		}
@@ -197,8 +214,34 @@ func connect(ctx context.Context, cfg Config, tg *target) ([]*clientv3.Client, e
 	return clients, nil
 }
 
-// measure runs one round of a workload. Preparation is not counted.
-func measure(ctx context.Context, cfg Config, tg *target, w workload) (_ sample, err error) {
+func (tg *target) connect(ctx context.Context, endpoint string) (*clientv3.Client, error) {
+	if tg.sandbox != nil {
+		return tg.sandbox.connect(ctx, endpoint)
+	}
+	return clientv3.New(plainClient(endpoint))
+}
+
+// plainClient returns the settings of a client without TLS or a user.
+func plainClient(endpoints ...string) clientv3.Config {
+	return clientv3.Config{Endpoints: endpoints, DialTimeout: dialWithin, Logger: zap.NewNop()}
+}
+
+// measure runs one round of a workload. Preparation is not counted. In a sandbox, a round that stalls fails.
+func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, error) {
+	if tg.sandbox == nil {
+		return measureRound(ctx, cfg, tg, w)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go tg.sandbox.cancelIfStalled(ctx, cancel, cfg.Rate)
+	s, err := measureRound(ctx, cfg, tg, w)
+	if err != nil {
+		return s, cmp.Or(context.Cause(ctx), err)
+	}
+	return s, nil
+}
+
+func measureRound(ctx context.Context, cfg Config, tg *target, w workload) (_ sample, err error) {
 	clients := tg.clients
 	if clients == nil {
 		clients, err = connect(ctx, cfg, tg)

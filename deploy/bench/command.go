@@ -6,29 +6,41 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/signal"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quartet-kv/quartet/deploy/bar"
 )
 
-// Command is `quartet bench`. The clusters that it starts are of the program
-// that it is part of.
-func Command() *cobra.Command {
+// Command returns "quartet bench" without the flags for TLS and users. It starts clusters with the running program.
+func Command() *cobra.Command { return CommandWithClient(nil) }
+
+// CommandWithClient is like Command, but calls configure once for the settings of the clients of --endpoints.
+// The clusters that the command starts do not use these settings.
+func CommandWithClient(configure func(endpoints []string) (clientv3.Config, error)) *cobra.Command {
 	cfg := DefaultConfig()
+	cfg.configure = configure
 	var markdown, csvPath, svg string
 	cmd := &cobra.Command{
 		Use:   "bench",
 		Short: "Benchmark a running cluster, or compare Quartet with etcd",
-		Long: `Measures throughput and latency. With --endpoints, it uses a running cluster. With --targets, it starts
-the clusters, alternates between them, and also measures the servers' CPU time per operation and their
-peak memory. CPU time and memory are read from /proc, which requires Linux.`,
+		Long: `Measures throughput and latency.
+
+With --endpoints, it loads a running cluster. It uses only keys under --prefix, which must be empty, and needs only
+the permission to read and write them. It removes its keys and leases at the end, also after an error or Ctrl-C.
+
+With --targets, it starts the clusters, alternates between them, and also measures the servers' CPU time per
+operation and their peak memory. CPU time and memory are read from /proc, which requires Linux.`,
 		Example: "  quartet bench --endpoints 127.0.0.1:2379 --workloads put,get\n" +
+			"  quartet bench --endpoints 127.0.0.1:2379 --workloads get --keys 100 --rate 1000 --duration 15s\n" +
 			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
 		Args: cobra.NoArgs,
-		RunE: runAndWrite(&cfg, &cfg.Clusters, Run, func(out io.Writer, cfg Config, rows []Row) error {
+		RunE: runAndWrite(&cfg, &cfg.Clusters, runUntilSignal, func(out io.Writer, cfg Config, rows []Row) error {
 			return errors.Join(
 				writeTo(markdown, out, func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
 				writeTo(csvPath, io.Discard, func(w io.Writer) error { return WriteCSV(w, rows) }),
@@ -40,7 +52,29 @@ peak memory. CPU time and memory are read from /proc, which requires Linux.`,
 	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the results as CSV; empty writes none")
 	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")
 	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand(), countsCommand(), backupCommand(), migrateCommand())
+	for _, sub := range cmd.Commands() {
+		sub.Hidden = true // only developers need them; docs/contributing/benchmarks.md lists them
+	}
 	return cmd
+}
+
+// runUntilSignal is Run for the command line. With --endpoints, a signal cancels the run, so that it cleans up.
+// Further signals have no effect, because programs such as timeout send two. Every step of the cleanup has a time limit.
+func runUntilSignal(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
+	if len(cfg.Endpoints) == 0 {
+		return Run(ctx, cfg, log)
+	}
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(ctx, signals...)
+	defer stop()
+	// Ctrl-C also ends a program that reads the log from a pipe. The next log record must not end this process.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+	return Run(ctx, cfg, log)
 }
 
 // runAndWrite returns the body of a command. It measures with a log and a progress bar on standard error,

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/progress"
@@ -44,6 +46,9 @@ type Config struct {
 	KeySize        int           // bytes
 	ValueSize      int           // bytes
 	Watchers       int           // of the watch workload
+
+	prefix    string                                            // of the keys at Endpoints; empty selects defaultPrefix
+	configure func(endpoints []string) (clientv3.Config, error) // the clients of Endpoints; nil selects plainClient
 }
 
 // Clusters are what to start, and from which programs.
@@ -110,9 +115,10 @@ func DefaultConfig() Config {
 // AddFlags declares every field as a flag.
 func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.Endpoints, "endpoints", c.Endpoints, "comma-separated client addresses of a running cluster")
+	f.StringVar(&c.prefix, "prefix", defaultPrefix, "prefix of all keys at --endpoints, which must have no keys yet; an empty value selects the default")
 	c.addFlags(f)
 	f.StringSliceVar(&c.Workloads, "workloads", c.Workloads, "workloads to run, in order; any of "+strings.Join(workloadNames(), ", "))
-	f.StringVar(&c.At, "at", c.At, "endpoints to connect to: all (round robin) or leader")
+	f.StringVar(&c.At, "at", c.At, "endpoints of --targets to connect to: all (round robin) or leader")
 	f.IntVar(&c.Conns, "conns", c.Conns, "number of gRPC connections")
 	f.IntVar(&c.Clients, "clients", c.Clients, "number of concurrent clients, which share the connections")
 	f.Float64Var(&c.Rate, "rate", c.Rate, "operations to start per second; 0 means no limit")
@@ -121,7 +127,7 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Rounds, "rounds", c.Rounds, "number of rounds of each workload; the median is reported")
 	f.BoolVar(&c.WarmUp, "warm-up", c.WarmUp, "run an unmeasured round first, in which the servers allocate their memory")
 	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys that the read workloads use")
-	budget.SizeVar(f, &c.KeySize, "key-size", "size of a key, in bytes")
+	budget.SizeVar(f, &c.KeySize, "key-size", "size of a key, in bytes; at --endpoints, --prefix and the name of the run are added")
 	budget.SizeVar(f, &c.ValueSize, "value-size", "size of a value, in bytes")
 	f.IntVar(&c.Watchers, "watchers", c.Watchers, "number of watchers in the watch workloads")
 }
@@ -137,6 +143,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Total <= 0 && c.Duration <= 0 {
 		errs = append(errs, errors.New("--total and --duration are both 0: set at least one of them to limit a round"))
+	}
+	if c.Total <= 0 && slices.Contains(c.Workloads, "watch-past") {
+		errs = append(errs, errors.New("--total is 0: the workload watch-past needs the number of past events"))
 	}
 	return errors.Join(errs...)
 }

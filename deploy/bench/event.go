@@ -85,13 +85,16 @@ func list(ctx context.Context, s *scene) error {
 		return err
 	}
 	clients, sized := strconv.Itoa(s.cfg.Lists), s.load().cfg
-	args := []string{program, "bench", "--workloads=range-all", "--endpoints=" + strings.Join(s.cluster.Endpoints(), ","),
+	endpoints := strings.Join(s.cluster.Endpoints(), ",")
+	args := []string{program, "bench", "--workloads=range-all", "--endpoints=" + endpoints,
 		"--conns=" + clients, "--clients=" + clients, "--total=0", "--duration=" + s.cfg.Last.String(), fmt.Sprintf("--rate=%v", s.cfg.ListRate),
 		fmt.Sprintf("--keys=%d", sized.Keys), fmt.Sprintf("--key-size=%d", sized.KeySize), fmt.Sprintf("--value-size=%d", sized.ValueSize)}
 	if s.cfg.Elsewhere {
 		args = append([]string{"chrt", "--idle", "0"}, args...)
 	}
-	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
+	lister := exec.CommandContext(ctx, args[0], args[1:]...)
+	lister.Env = append(lister.Environ(), startedVariable+"="+endpoints)
+	out, err := lister.CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, out)
 	}

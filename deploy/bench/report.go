@@ -89,8 +89,11 @@ func addRatios(rows []Row) {
 
 // WriteMarkdown writes the rows as one table.
 func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
-	caption := fmt.Sprintf("%d members, %d connections, %d clients, --at=%s, %d B keys, %d B values, median of %d\n\n",
-		cfg.Members, cfg.Conns, cfg.Clients, cfg.At, cfg.KeySize, cfg.ValueSize, cfg.Rounds)
+	caption := fmt.Sprintf("%d connections, %d clients, --at=%s, %d B keys, %d B values, median of %d\n\n",
+		cfg.Conns, cfg.Clients, cfg.At, cfg.KeySize, cfg.ValueSize, cfg.Rounds)
+	if len(cfg.Endpoints) == 0 || len(cfg.Targets) > 0 || cfg.targets != "" { // the size of a running cluster is unknown
+		caption = fmt.Sprintf("%d members, %s", cfg.Members, caption)
+	}
 	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB"
 	return writeTable(w, caption, header, rows, func(r Row) string {
 		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s",

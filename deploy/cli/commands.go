@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/bench"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/settings"
@@ -27,7 +26,7 @@ func addCommands(root *cobra.Command) {
 	}
 	group("cluster", "Cluster Commands:", upCommand(), memberCommand(), migrateCommand())
 	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand(), balancerCommand())
-	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), bench.Command())
+	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), benchCommand())
 	group("data", "Backup and Repair Commands:", snapshotCommand(), backupCommand(), storeCommand(), logCommand())
 	root.AddCommand(certsCommand(), replaceTokenKeyCommand(), checkEnvCommand(), composeMemberCommand(), manCommand(), versionCommand())
 	acceptSpellings(root)

@@ -1,3 +1,8 @@
+quartet up --members 1 &
+ready
+{{scaling: quartet bench}} --duration 1s | grep "^| get"
+test -z "$(etcdctl get "" --prefix --keys-only)"
+over
 # The measurements of the docs in short form: of two flags the later one counts.
 mkdir -p deploy/docs
 short="--targets compact --members 1 --rounds 1 --total 20 --conns 2 --clients 2 --keys 20 --watchers 2"
