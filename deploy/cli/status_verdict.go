@@ -68,8 +68,8 @@ func unsettled(c *gatewaypb.Cluster) string {
 	for _, m := range c.Members {
 		name := "member " + cmp.Or(m.Name, m.Id)
 		switch {
-		case m.Waits != "": // a learner, because a voter would have a finding
-			return name + " waits: " + m.Waits
+		case m.Waits != "": // a learner, whose row has the reason; a voter would have a finding
+			return name + " is not ready"
 		case m.Commit == 0 || m.Engine == "":
 			return name + " has not started"
 		case m.Term != c.Term || m.Behind > healthyLagMax || m.Commit+healthyLagMax < c.Members[leader].Commit:

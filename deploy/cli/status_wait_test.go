@@ -81,7 +81,7 @@ func TestVerdictOnEachState(t *testing.T) {
 		"new learner": {func(c *overview) {
 			c.Members[1].Role = "learner"
 			c.Members[1].Waits = "its log is behind"
-		}, "Degraded: member m2 waits: its log is behind"},
+		}, "Degraded: member m2 is not ready"},
 	} {
 		c := healthyCluster()
 		state.change(c)
