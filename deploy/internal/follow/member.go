@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -19,6 +20,9 @@ import (
 
 // firstKey is the smallest key. As the end of a range, it means that the range has no end.
 var firstKey = []byte{0}
+
+// pollKey is the metadata key that keeps this package's polls out of Quartet's load reports. etcd ignores it.
+const pollKey = "quartet-poll"
 
 // member is a connection to one endpoint, with its own auth token.
 type member struct {
@@ -87,7 +91,7 @@ func unary[Request, Response any](ctx context.Context, timeout time.Duration,
 ) (Response, error) {
 	ctx, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), timeout)
 	defer cancel()
-	response, err := method(ctx, request)
+	response, err := method(metadata.AppendToOutgoingContext(ctx, pollKey, "true"), request)
 	return response, rpctypes.Error(err)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
 func TestTopShowsTheClientsOfAllGateways(t *testing.T) {
@@ -56,5 +57,35 @@ func TestTopShowsTheClientsOfAllGateways(t *testing.T) {
 		if out, err := top("writer"); err == nil || !strings.Contains(out+err.Error(), "permission denied") {
 			t.Errorf("without the root role: %s, %v", out, err)
 		}
+	}, harness.Compact)
+}
+
+// The load of a cluster that only a backup uses is zero, but a user's read of the key that the backup polls counts.
+func TestLoadOmitsThePollsOfABackup(t *testing.T) {
+	tier.Long.Require(t)
+	t.Parallel() // it mostly waits
+	onFresh(t, harness.Options{Members: 1, Args: []string{"--cache-bytes=16MiB"}}, func(t *testing.T, tg *target) {
+		ctx := newUsers(t, tg).ctx
+		err := tg.Add("backup", "backup", "run", "--endpoints="+tg.Endpoints()[0], "--to="+t.TempDir(), "--temp-dir="+t.TempDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		// Only the requests for the report remain. They have no key, and come from one connection.
+		report := func() *gatewaypb.LoadReport {
+			r, _ := gatewaypb.NewLoadClient(tg.conn).Get(ctx, &gatewaypb.LoadRequest{}) // the caller repeats after a failure
+			return r
+		}
+		eventually(ctx, t, "a report with the backup's watcher and without its requests", func() bool {
+			r := report()
+			if len(r.GetGatewayLoads()) == 0 {
+				return false
+			}
+			g := r.GatewayLoads[0]
+			return g.Watchers == 1 && len(r.Keys) == 0 && len(r.Clients) == 1 && g.Cache.GetHits()+g.StoreReads == 0
+		})
+		eventually(ctx, t, "a report with the user's read", func() bool {
+			_, err := pb.NewKVClient(tg.conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+			return err == nil && len(report().GetKeys()) == 1
+		})
 	}, harness.Compact)
 }

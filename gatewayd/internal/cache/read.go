@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
@@ -32,6 +33,8 @@ type keyRange interface {
 // query is a range or a transaction.
 type query struct {
 	serializable bool
+	// poll is true for the poll of a backup, which counts as neither a hit nor a miss.
+	poll bool
 	// all are the ranges that the query may read. It is not empty.
 	all      []keyRange
 	evaluate func(*reading, *Answer) error
@@ -44,7 +47,8 @@ func (c *Cache) Range(ctx context.Context, r *etcdserverpb.RangeRequest, floor s
 		return nil, nil
 	}
 	evaluate := func(read *reading, a *Answer) error { return a.addRange(read, r, bytesMax) }
-	return c.read(ctx, query{serializable: r.Serializable, all: []keyRange{r}, evaluate: evaluate}, floor)
+	poll := r.CountOnly && request.Of(ctx).IsPoll()
+	return c.read(ctx, query{serializable: r.Serializable, poll: poll, all: []keyRange{r}, evaluate: evaluate}, floor)
 }
 
 // Txn serves a valid transaction whose operations are all ranges. It returns nil without an error if a store must serve
@@ -114,7 +118,7 @@ func (c *Cache) read(ctx context.Context, q query, floor store.Floor) (*Answer, 
 	if large || slices.ContainsFunc(q.all, needsPast) {
 		c.pastNeededUntil.Store(int64(read.now + pastNeededFor))
 	}
-	if !large {
+	if !large && !q.poll {
 		c.counts[countOf(q.serializable, answer != nil)].Add(1)
 	}
 	return answer, nil

@@ -29,8 +29,11 @@ type Meter struct {
 }
 
 // Observe is a request.Observer. It attributes a transaction to the key of its first operation.
-// A transaction with a write in either branch counts as a write.
+// A transaction with a write in either branch counts as a write. The polls of a backup do not count.
 func (m *Meter) Observe(r *request.Record) {
+	if r.IsPoll() {
+		return
+	}
 	var first request.Op
 	var writes bool
 	for op := range r.Ops {
