@@ -50,6 +50,8 @@ type Config struct {
 	// Name is the stable name of this gateway, unlike that of any other; empty
 	// is made of the host's name and the first listening address.
 	Name string
+	// NameFromDNS replaces the default of Name with the first label of the host's reverse DNS record.
+	NameFromDNS bool
 	// Member is the member, by name or id in hex, that the gateway speaks for;
 	// empty is the one that the fewest gateways speak for.
 	Member string
@@ -180,6 +182,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.AdaptClientURLs, "adapt-client-urls", c.AdaptClientURLs, "adapt member lists to the address that the client has dialed: list either the loopback URLs or the others, or the dialed address if no URL has its host")
 	fs.StringSliceVar(&c.Consensus, "consensus", c.Consensus, "consensusd addresses or peer URLs of the cluster's members (required); one reachable member is enough to discover the others")
 	fs.StringVar(&c.Name, "name", c.Name, "unique name of this gateway, stable across restarts; empty derives it from the host name and the first --client-listen address")
+	fs.BoolVar(&c.NameFromDNS, "name-from-dns", c.NameFromDNS, "without --name, use the first label of the host's reverse DNS record, which must be unique among the gateways; under Docker, this is the container's name")
 	fs.StringVar(&c.Member, "member", c.Member, "name or hexadecimal ID of the member to bind to, whose ID and status this gateway reports; empty selects the voter with the fewest gateways")
 	fs.BoolVar(&c.LearnerWatches, "learner-watches", c.LearnerWatches, "serve watches while bound to a learner, which may lag behind the cluster")
 	fs.StringVar(&c.NATS, "nats", c.NATS, "comma-separated URLs of the NATS servers that carry the change feed; empty reads the change feed directly from a store")

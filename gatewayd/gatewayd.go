@@ -1,6 +1,7 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -135,6 +136,13 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 			return nil, errors.Join(fmt.Errorf("--name is required because the host name is unavailable: %w", err), g.listeners.Close())
 		}
 		g.name = defaultName(host, first)
+		if c.NameFromDNS {
+			name, err := reverseName(&net.Resolver{PreferGo: true}, host)
+			if err != nil {
+				d.Log.Warn("looking up the gateway's name in DNS failed; using the default name", "name", g.name, "err", err)
+			}
+			g.name = cmp.Or(name, g.name)
+		}
 	}
 	for _, addr := range c.Consensus { // or a peer URL, as member lists show it
 		g.seeds = append(g.seeds, strings.TrimPrefix(strings.TrimPrefix(addr, "http://"), "https://"))
