@@ -37,6 +37,7 @@ import (
 	"github.com/quartet-kv/quartet/services/session"
 	"github.com/quartet-kv/quartet/services/store"
 	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // backend groups the clients of the other daemons while the gateway is constructed. Each component receives only
@@ -160,6 +161,8 @@ func wireExchange(c Config, d Deps, s services, edge *rpc.Edge, binding *identit
 	state := func() *storepb.GatewayState {
 		state := shedder.State()
 		state.Load = s.load.EndPeriod()
+		state.Release = version.Release
+		state.Nats = changes.NATS()
 		if state.Separate {
 			state.Certificates = trust.Expiries()
 			state.Findings = trust.Findings()

@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/trace"
 	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // Limits of the service.
@@ -161,6 +162,7 @@ func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*l
 	if err == nil && r.GetWithCertificates() {
 		res.Certificates = trust.Expiries()
 		res.Findings = trust.Findings()
+		res.Release = version.Release
 		res.StoreAddress = s.store
 	}
 	return res, toStatus(err)

@@ -179,6 +179,7 @@ func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*sto
 	if r.GetWithCertificates() {
 		status.Certificates = trust.Expiries()
 		status.Findings = trust.Findings()
+		status.Release = version.Release
 		status.DiskLow = s.diskLow()
 	}
 	return status, nil

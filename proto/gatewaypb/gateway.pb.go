@@ -431,7 +431,12 @@ type Member struct {
 	// Warning describes a risk in the configuration of a member that works.
 	Warning string `protobuf:"bytes,26,opt,name=warning,proto3" json:"warning,omitempty"`
 	// Remedy is the next step for the trouble. Releases up to 0.7.0 send none.
-	Remedy        string `protobuf:"bytes,27,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	Remedy string `protobuf:"bytes,27,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// Daemons has the member's consensusd, stored and leased, in this order. It is empty before the member has started.
+	// Releases up to 0.7.0 send neither this field nor the next.
+	Daemons []*Daemon `protobuf:"bytes,28,rep,name=daemons,proto3" json:"daemons,omitempty"`
+	// Compact is true if the daemons share one process.
+	Compact       bool `protobuf:"varint,29,opt,name=compact,proto3" json:"compact,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -655,6 +660,92 @@ func (x *Member) GetRemedy() string {
 	return ""
 }
 
+func (x *Member) GetDaemons() []*Daemon {
+	if x != nil {
+		return x.Daemons
+	}
+	return nil
+}
+
+func (x *Member) GetCompact() bool {
+	if x != nil {
+		return x.Compact
+	}
+	return false
+}
+
+// Daemon is the state of one daemon of a member.
+type Daemon struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name is consensusd, stored or leased.
+	Name     string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Responds bool   `protobuf:"varint,2,opt,name=responds,proto3" json:"responds,omitempty"`
+	// Trouble says in a few words why a daemon that responds lags or does not serve.
+	Trouble string `protobuf:"bytes,3,opt,name=trouble,proto3" json:"trouble,omitempty"`
+	// Release is empty if the daemon does not respond, and for a separate stored or leased of a release up to 0.7.0.
+	Release       string `protobuf:"bytes,4,opt,name=release,proto3" json:"release,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Daemon) Reset() {
+	*x = Daemon{}
+	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Daemon) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Daemon) ProtoMessage() {}
+
+func (x *Daemon) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Daemon.ProtoReflect.Descriptor instead.
+func (*Daemon) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Daemon) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Daemon) GetResponds() bool {
+	if x != nil {
+		return x.Responds
+	}
+	return false
+}
+
+func (x *Daemon) GetTrouble() string {
+	if x != nil {
+		return x.Trouble
+	}
+	return ""
+}
+
+func (x *Daemon) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
 type Gateway struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -668,14 +759,19 @@ type Gateway struct {
 	// Differences has one sentence for each setting that clients can notice, and in which the gateway differs from the members.
 	Differences []string `protobuf:"bytes,6,rep,name=differences,proto3" json:"differences,omitempty"`
 	// Weaknesses has one sentence for each flag that protects the client port less than at another gateway.
-	Weaknesses    []string `protobuf:"bytes,7,rep,name=weaknesses,proto3" json:"weaknesses,omitempty"`
+	Weaknesses []string `protobuf:"bytes,7,rep,name=weaknesses,proto3" json:"weaknesses,omitempty"`
+	// Separate is true for a gateway that is not part of a member. Releases up to 0.7.0 send neither this field nor the next two.
+	Separate bool `protobuf:"varint,8,opt,name=separate,proto3" json:"separate,omitempty"`
+	// Release and nats are those of the gateway's last GatewayState.
+	Release       string `protobuf:"bytes,9,opt,name=release,proto3" json:"release,omitempty"`
+	Nats          string `protobuf:"bytes,10,opt,name=nats,proto3" json:"nats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +783,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +796,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{5}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Gateway) GetName() string {
@@ -752,6 +848,27 @@ func (x *Gateway) GetWeaknesses() []string {
 	return nil
 }
 
+func (x *Gateway) GetSeparate() bool {
+	if x != nil {
+		return x.Separate
+	}
+	return false
+}
+
+func (x *Gateway) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *Gateway) GetNats() string {
+	if x != nil {
+		return x.Nats
+	}
+	return ""
+}
+
 var File_gatewaypb_gateway_proto protoreflect.FileDescriptor
 
 const file_gatewaypb_gateway_proto_rawDesc = "" +
@@ -788,7 +905,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x06Outage\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xe3\x05\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"\xb3\x06\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -821,7 +938,14 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\tlast_seen\x18\x18 \x01(\x03R\blastSeen\x12%\n" +
 	"\x0erunning_repair\x18\x19 \x01(\tR\rrunningRepair\x12\x18\n" +
 	"\awarning\x18\x1a \x01(\tR\awarning\x12\x16\n" +
-	"\x06remedy\x18\x1b \x01(\tR\x06remedy\"\xe9\x01\n" +
+	"\x06remedy\x18\x1b \x01(\tR\x06remedy\x124\n" +
+	"\adaemons\x18\x1c \x03(\v2\x1a.quartet.gateway.v1.DaemonR\adaemons\x12\x18\n" +
+	"\acompact\x18\x1d \x01(\bR\acompact\"l\n" +
+	"\x06Daemon\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\bresponds\x18\x02 \x01(\bR\bresponds\x12\x18\n" +
+	"\atrouble\x18\x03 \x01(\tR\atrouble\x12\x18\n" +
+	"\arelease\x18\x04 \x01(\tR\arelease\"\xb3\x02\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06member\x18\x02 \x01(\tR\x06member\x12\x1f\n" +
@@ -832,7 +956,11 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\vdifferences\x18\x06 \x03(\tR\vdifferences\x12\x1e\n" +
 	"\n" +
 	"weaknesses\x18\a \x03(\tR\n" +
-	"weaknesses2N\n" +
+	"weaknesses\x12\x1a\n" +
+	"\bseparate\x18\b \x01(\bR\bseparate\x12\x18\n" +
+	"\arelease\x18\t \x01(\tR\arelease\x12\x12\n" +
+	"\x04nats\x18\n" +
+	" \x01(\tR\x04nats2N\n" +
 	"\bOverview\x12B\n" +
 	"\x03Get\x12\x1e.quartet.gateway.v1.GetRequest\x1a\x1b.quartet.gateway.v1.ClusterB/Z-github.com/quartet-kv/quartet/proto/gatewaypbb\x06proto3"
 
@@ -848,29 +976,31 @@ func file_gatewaypb_gateway_proto_rawDescGZIP() []byte {
 	return file_gatewaypb_gateway_proto_rawDescData
 }
 
-var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_gatewaypb_gateway_proto_goTypes = []any{
 	(*GetRequest)(nil),  // 0: quartet.gateway.v1.GetRequest
 	(*Cluster)(nil),     // 1: quartet.gateway.v1.Cluster
 	(*Finding)(nil),     // 2: quartet.gateway.v1.Finding
 	(*Outage)(nil),      // 3: quartet.gateway.v1.Outage
 	(*Member)(nil),      // 4: quartet.gateway.v1.Member
-	(*Gateway)(nil),     // 5: quartet.gateway.v1.Gateway
-	(*GatewayLoad)(nil), // 6: quartet.gateway.v1.GatewayLoad
+	(*Daemon)(nil),      // 5: quartet.gateway.v1.Daemon
+	(*Gateway)(nil),     // 6: quartet.gateway.v1.Gateway
+	(*GatewayLoad)(nil), // 7: quartet.gateway.v1.GatewayLoad
 }
 var file_gatewaypb_gateway_proto_depIdxs = []int32{
 	4, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
-	5, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
+	6, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
 	3, // 2: quartet.gateway.v1.Cluster.outages:type_name -> quartet.gateway.v1.Outage
 	2, // 3: quartet.gateway.v1.Cluster.findings:type_name -> quartet.gateway.v1.Finding
-	6, // 4: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
-	0, // 5: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
-	1, // 6: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 4: quartet.gateway.v1.Member.daemons:type_name -> quartet.gateway.v1.Daemon
+	7, // 5: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
+	0, // 6: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
+	1, // 7: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
+	7, // [7:8] is the sub-list for method output_type
+	6, // [6:7] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_gateway_proto_init() }
@@ -885,7 +1015,7 @@ func file_gatewaypb_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_gateway_proto_rawDesc), len(file_gatewaypb_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

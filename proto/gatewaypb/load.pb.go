@@ -306,7 +306,9 @@ type GatewayLoad struct {
 	// Cache is absent if the gateway has no cache, or runs release 0.4.0 or older.
 	Cache *CacheLoad `protobuf:"bytes,7,opt,name=cache,proto3" json:"cache,omitempty"`
 	// Latency is that of the last few seconds. Release 0.5.0 and older report none.
-	Latency       *Latency `protobuf:"bytes,8,opt,name=latency,proto3" json:"latency,omitempty"`
+	Latency *Latency `protobuf:"bytes,8,opt,name=latency,proto3" json:"latency,omitempty"`
+	// Store_reads is the rate of the reads that the gateway passes to a store. Releases up to 0.7.0 send 0.
+	StoreReads    float64 `protobuf:"fixed64,9,opt,name=store_reads,json=storeReads,proto3" json:"store_reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -395,6 +397,13 @@ func (x *GatewayLoad) GetLatency() *Latency {
 		return x.Latency
 	}
 	return nil
+}
+
+func (x *GatewayLoad) GetStoreReads() float64 {
+	if x != nil {
+		return x.StoreReads
+	}
+	return 0
 }
 
 // Latency has the number and the total duration of the requests for keys that a gateway has finished, also of failed ones.
@@ -965,7 +974,7 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\aclients\x18\b \x03(\v2\x19.quartet.gateway.v1.RatesR\aclients\x12D\n" +
 	"\rlate_watchers\x18\t \x03(\v2\x1f.quartet.gateway.v1.LateWatcherR\flateWatchers\x12D\n" +
 	"\rgateway_loads\x18\n" +
-	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\x95\x02\n" +
+	" \x03(\v2\x1f.quartet.gateway.v1.GatewayLoadR\fgatewayLoads\"\xb6\x02\n" +
 	"\vGatewayLoad\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\vconnections\x18\x02 \x01(\x03R\vconnections\x12\x1a\n" +
@@ -974,7 +983,9 @@ const file_gatewaypb_load_proto_rawDesc = "" +
 	"\x05bytes\x18\x05 \x01(\x01R\x05bytes\x12\x16\n" +
 	"\x06events\x18\x06 \x01(\x01R\x06events\x123\n" +
 	"\x05cache\x18\a \x01(\v2\x1d.quartet.gateway.v1.CacheLoadR\x05cache\x125\n" +
-	"\alatency\x18\b \x01(\v2\x1b.quartet.gateway.v1.LatencyR\alatency\"\xc7\x01\n" +
+	"\alatency\x18\b \x01(\v2\x1b.quartet.gateway.v1.LatencyR\alatency\x12\x1f\n" +
+	"\vstore_reads\x18\t \x01(\x01R\n" +
+	"storeReads\"\xc7\x01\n" +
 	"\aLatency\x12\x14\n" +
 	"\x05reads\x18\x01 \x01(\x03R\x05reads\x12!\n" +
 	"\fread_seconds\x18\x02 \x01(\x01R\vreadSeconds\x12\x16\n" +

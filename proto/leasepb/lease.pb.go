@@ -456,7 +456,9 @@ type Status struct {
 	// Leaderless is true while the lessor does not reach the leader.
 	Leaderless bool `protobuf:"varint,12,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
 	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
-	Findings      []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Release is that of the process. It is sent with the certificates, since release 0.8.0.
+	Release       string `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -582,6 +584,13 @@ func (x *Status) GetFindings() []*gatewaypb.Finding {
 	return nil
 }
 
+func (x *Status) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
 var File_leasepb_lease_proto protoreflect.FileDescriptor
 
 const file_leasepb_lease_proto_rawDesc = "" +
@@ -609,7 +618,7 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\fListResponse\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\x03R\x03ids\"?\n" +
 	"\x10GetStatusRequest\x12+\n" +
-	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\x90\x04\n" +
+	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\"\xaa\x04\n" +
 	"\x06Status\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x18\n" +
 	"\aprimary\x18\x02 \x01(\bR\aprimary\x12\x14\n" +
@@ -629,7 +638,8 @@ const file_leasepb_lease_proto_rawDesc = "" +
 	"\n" +
 	"leaderless\x18\f \x01(\bR\n" +
 	"leaderless\x127\n" +
-	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a?\n" +
+	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x18\n" +
+	"\arelease\x18\x0e \x01(\tR\arelease\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xca\x02\n" +

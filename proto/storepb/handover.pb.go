@@ -46,7 +46,11 @@ type GatewayState struct {
 	// Certificates is like Status.certificates. Only a separate gateway sets it.
 	Certificates map[string]int64 `protobuf:"bytes,12,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Findings is like Status.findings. Only a separate gateway sets it.
-	Findings      []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Release is that of the gateway. Releases up to 0.7.0 send neither this field nor the next.
+	Release string `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
+	// Nats lists the gateway's NATS servers as host:port. It is empty if the gateway reads the change feed from a store.
+	Nats          string `protobuf:"bytes,15,opt,name=nats,proto3" json:"nats,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -170,6 +174,20 @@ func (x *GatewayState) GetFindings() []*gatewaypb.Finding {
 		return x.Findings
 	}
 	return nil
+}
+
+func (x *GatewayState) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *GatewayState) GetNats() string {
+	if x != nil {
+		return x.Nats
+	}
+	return ""
 }
 
 type ReportStateResponse struct {
@@ -499,7 +517,7 @@ var File_storepb_handover_proto protoreflect.FileDescriptor
 
 const file_storepb_handover_proto_rawDesc = "" +
 	"\n" +
-	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17gatewaypb/gateway.proto\x1a\x17storepb/loadboard.proto\"\xc2\x04\n" +
+	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17gatewaypb/gateway.proto\x1a\x17storepb/loadboard.proto\"\xf0\x04\n" +
 	"\fGatewayState\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bseparate\x18\x02 \x01(\bR\bseparate\x12\x14\n" +
@@ -515,7 +533,9 @@ const file_storepb_handover_proto_rawDesc = "" +
 	" \x01(\tR\x0funreachableNats\x125\n" +
 	"\x04load\x18\v \x01(\v2!.quartet.store.v1.PostLoadRequestR\x04load\x12T\n" +
 	"\fcertificates\x18\f \x03(\v20.quartet.store.v1.GatewayState.CertificatesEntryR\fcertificates\x127\n" +
-	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a?\n" +
+	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x18\n" +
+	"\arelease\x18\x0e \x01(\tR\arelease\x12\x12\n" +
+	"\x04nats\x18\x0f \x01(\tR\x04nats\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +

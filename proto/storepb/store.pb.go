@@ -2311,7 +2311,9 @@ type Status struct {
 	// Disk_low is true if the free space is near --disk-reserve-bytes. It is sent with the certificates.
 	DiskLow bool `protobuf:"varint,40,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
 	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
-	Findings      []*gatewaypb.Finding `protobuf:"bytes,41,rep,name=findings,proto3" json:"findings,omitempty"`
+	Findings []*gatewaypb.Finding `protobuf:"bytes,41,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Release is that of the process. It is sent with the certificates, since release 0.8.0.
+	Release       string `protobuf:"bytes,42,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2631,6 +2633,13 @@ func (x *Status) GetFindings() []*gatewaypb.Finding {
 		return x.Findings
 	}
 	return nil
+}
+
+func (x *Status) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
 }
 
 // Repair is a finished repair of a store.
@@ -3412,7 +3421,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x05value\x18\x03 \x01(\fR\x05value\"m\n" +
 	"\x10GetStatusRequest\x12+\n" +
 	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\x12,\n" +
-	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xe5\v\n" +
+	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xff\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3461,7 +3470,8 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x05chain\x18& \x01(\x06R\x05chain\x12N\n" +
 	"\fcertificates\x18' \x03(\v2*.quartet.store.v1.Status.CertificatesEntryR\fcertificates\x12\x19\n" +
 	"\bdisk_low\x18( \x01(\bR\adiskLow\x127\n" +
-	"\bfindings\x18) \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a?\n" +
+	"\bfindings\x18) \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x18\n" +
+	"\arelease\x18* \x01(\tR\arelease\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"2\n" +

@@ -39,14 +39,14 @@ func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 		trouble := kind + " is not responding"
 		return failure{
 			process: kind + "-3", status: `m3 \S+ ` + role + ` \S+ \S+ ` + trouble, doctor: "^member m3: " + trouble + "$",
-			console: `(?i)m3 (primary lessor )?` + role + " " + trouble, alert: fmt.Sprintf("^%s %[1]s-3 is down$", kind), inMember: true,
+			console: `m3 .*` + kind + " not responding .*Degraded.* member m3: " + trouble, alert: fmt.Sprintf("^%s %[1]s-3 is down$", kind), inMember: true,
 		}
 	}
 	other := func(process, name, detail string) failure {
 		name = regexp.QuoteMeta(name)
 		return failure{
 			process: process, status: "DOWN " + name + " " + detail, doctor: "^" + name + ": " + detail + "$",
-			console: "^Degraded.* " + name + ": " + detail + " Remedy: restart", alert: "^" + name + " is down or cut off$",
+			console: "(?i)" + process + " not responding .*Degraded.* " + name + ": " + detail + " Remedy: restart", alert: "^" + name + " is down or cut off$",
 		}
 	}
 	processes := o.cluster.Processes()

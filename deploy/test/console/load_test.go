@@ -30,11 +30,13 @@ func seeLoad(p *page, c *clientv3.Client) {
 	p.sees("#prefixes tbody", "^/jobs/")
 }
 
+const readsPlot = ".plot:first-of-type"
+
 // seePlots reads and writes at the last gateway, which has no console. It first waits until earlier load has left the plots.
 func seePlots(p *page, cluster *harness.Cluster) {
-	const requests = ".plot:nth-of-type(2) output"
-	const writeLatency = ".plot:nth-of-type(3) output"
-	const readLatency = ".plot:nth-of-type(4) output"
+	const readLatency = ".plot:nth-of-type(3) output"
+	const writeLatency = ".plot:nth-of-type(4) output"
+	const requests = ".plot:nth-of-type(5) output"
 	endpoints := cluster.Endpoints()
 	c, err := cluster.Client(endpoints[len(endpoints)-1])
 	p.must(c, err)
@@ -57,9 +59,10 @@ func seePlots(p *page, cluster *harness.Cluster) {
 		}
 	})
 	p.sees(requests, `^[\d,]{2,}/s$`)
+	p.sees(readsPlot+" output", `(caches|stores) [\d,]{2,}/s`) // a compact member has no cache
 	p.sees(writeLatency, `^mean \S+ ms, p99 \S+ ms$`)
 	p.sees(readLatency, `^mean \S+ ms, p99 \S+ ms$`)
-	p.sees(".plot:nth-of-type(3):has(.p99)", `Time to serve a write at all gateways.* ms \S+ ms 0 ms`)
+	p.sees(".plot:nth-of-type(4):has(.dashed)", `Time to serve a write at all gateways.* ms \S+ ms 0 ms`)
 }
 
 func seeUsage(p *page) {

@@ -16,6 +16,8 @@ var protoJSON = protojson.MarshalOptions{EmitUnpopulated: true, UseProtoNames: t
 type clusterState struct {
 	Cluster json.RawMessage // a gatewaypb.Cluster
 	Samples []sample        // of the last hour, oldest first
+	Events  []clusterEvent  // oldest first
+	Since   int64           // Unix time of the first overview that Events covers
 }
 
 func (c *Console) cluster(ctx context.Context, _ *http.Request) (clusterState, error) {
@@ -23,6 +25,8 @@ func (c *Console) cluster(ctx context.Context, _ *http.Request) (clusterState, e
 	if err != nil {
 		return clusterState{}, err
 	}
+	c.journal.observe(now) // an open page polls more often than Run samples
+	events, since := c.journal.all()
 	encoded, err := protoJSON.Marshal(now)
-	return clusterState{encoded, c.samples.all()}, err
+	return clusterState{encoded, c.samples.all(), events, since}, err
 }

@@ -5,7 +5,8 @@
 // The folder page holds ES modules that browsers load unchanged. page/console.js selects the view for an address.
 //
 // The page requests JSON under /api. Each request calls the gateway's own gRPC server with the token of the
-// signed-in user, so the console has the same permissions as the etcd API. Run collects the samples for the plots.
+// signed-in user, so the console has the same permissions as the etcd API. Run collects the samples for the plots
+// (samples.go) and the recent events of the cluster (journal.go).
 package console
 
 import (
@@ -50,7 +51,7 @@ type Config struct {
 
 // Deps is what the console asks.
 type Deps struct {
-	// Overview is sampled for the plots.
+	// Overview is sampled for the plots and the recent events.
 	Overview gatewaypb.OverviewServer
 	// Conn leads to the gateway's own gRPC server.
 	Conn grpc.ClientConnInterface
@@ -62,6 +63,7 @@ type Console struct {
 	Deps
 	http.Handler
 	samples samples
+	journal journal
 }
 
 // New returns a Console. The plots have no samples until Run is called.

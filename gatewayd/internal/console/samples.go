@@ -27,6 +27,8 @@ type sample struct {
 	Unix int64
 	// Writes is the rate of new revisions since the previous sample. Requests is the recent rate at all gateways.
 	Writes, Requests float64
+	// CacheReads and StoreReads are the recent rates of the reads that the gateways serve from their caches, and from the stores.
+	CacheReads, StoreReads float64
 	// These are the means and the 99th percentiles of the recent latencies at all gateways. Unknown values are omitted.
 	ReadMillis, WriteMillis, ReadP99Millis, WriteP99Millis float64 `json:",omitzero"`
 	// Behind is how many entries the slowest store lags.
@@ -51,11 +53,12 @@ func (s *samples) all() []sample {
 	return append([]sample(nil), s.list...)
 }
 
-// Run collects samples until ctx ends, and returns ctx's error.
+// Run collects samples and events until ctx ends, and returns ctx's error.
 func (c *Console) Run(ctx context.Context) error {
 	pauses := clock.NewBackoff(sampleFirst, sampleEvery)
 	for pauses.Wait(ctx) == nil {
 		now, _ := c.Overview.Get(ctx, &gatewaypb.GetRequest{}) // a failure leaves out this sample
+		c.journal.observe(now)
 		if now.GetRevision() > 0 {
 			c.samples.add(reading{time.Now(), now})
 			_ = clock.Sleep(ctx, time.Duration(len(now.Gateways))*pausePerGateway-sampleEvery) // Wait reports the end of ctx
@@ -77,6 +80,8 @@ func (s *samples) add(now reading) {
 	var loads []*gatewaypb.GatewayLoad
 	for _, g := range now.cluster.Gateways {
 		one.Requests += g.Load.GetRequests()
+		one.CacheReads += g.Load.GetCache().GetHits()
+		one.StoreReads += g.Load.GetStoreReads()
 		loads = append(loads, g.Load)
 	}
 	latency := load.TotalLatency(loads)

@@ -61,12 +61,20 @@ func (f *Feed) Run(ctx context.Context) error {
 // Pulls returns how often missing batches were fetched from a store.
 func (f *Feed) Pulls() int64 { return f.reader.Pulls() }
 
-// UnreachableNATS returns the addresses of the NATS servers while they deliver no batches, and otherwise "".
-func (f *Feed) UnreachableNATS() string {
-	if f.nats == nil || !f.reader.Silent() {
+// NATS returns the addresses of the NATS servers, or "" if the feed does not use NATS.
+func (f *Feed) NATS() string {
+	if f.nats == nil {
 		return ""
 	}
 	return f.nats.Servers()
+}
+
+// UnreachableNATS returns the addresses of the NATS servers while they deliver no batches, and otherwise "".
+func (f *Feed) UnreachableNATS() string {
+	if !f.reader.Silent() {
+		return ""
+	}
+	return f.NATS()
 }
 
 // sink implements bus.Sink.

@@ -51,16 +51,21 @@ func Totals(name string, periods []*gatewaypb.LoadPeriod) *gatewaypb.GatewayLoad
 	if len(periods) == 0 {
 		return nil
 	}
-	samples, _ := perSecond(periods)
+	samples, seconds := perSecond(periods)
 	last := periods[len(periods)-1]
 	var total amount
 	for _, s := range samples {
 		total.add(&s.amount)
 	}
-	return &gatewaypb.GatewayLoad{
+	load := &gatewaypb.GatewayLoad{
 		Name: name, Connections: last.Connections, Watchers: last.Watchers, Requests: total[byRequests], Bytes: total[byBytes], Events: total[byEvents],
 		Cache: cacheLoad(periods), Latency: TotalLatency(periods),
 	}
+	load.StoreReads = load.Cache.GetMisses()
+	if load.Cache == nil {
+		load.StoreReads = float64(load.Latency.Reads) / seconds
+	}
+	return load
 }
 
 // TotalLatency adds up the latencies of periods or of gateways.

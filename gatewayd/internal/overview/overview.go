@@ -134,6 +134,8 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	}
 	for _, g := range summary.Gateways {
 		g.Load = load.Totals(g.Name, reports.Loads[g.Name])
+		g.Release = reports.States[g.Name].GetRelease()
+		g.Nats = reports.States[g.Name].GetNats()
 	}
 	summary.Findings = slices.Concat(found, wiringFindings(view, all), Judge(summary), s.backupFindings()).sorted()
 	return summary
@@ -217,7 +219,12 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		if all[i] != (answers{}) {
 			m.LastSeen = c.Collected
 		}
+		m.Compact = v.StoreAddress != "" && v.StoreAddress == v.ConsensusAddress
+		if v.Log != 0 || m.LastSeen != 0 {
+			m.Daemons = daemons(m, all[i], commit)
+		}
 		c.Members = append(c.Members, m)
+		m.Lessor = isPrimary(v.Id, all[i].lent, all)
 		if m.Lessor {
 			c.Leases = all[i].lent.Leases
 		}
@@ -232,6 +239,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	c.Leases = max(0, c.Leases-int64(len(furthest.Gateways))) // those that gateways are listed under
 	for _, g := range furthest.Gateways {
 		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: withoutPasswords(g.ClientUrls), Watchers: g.Watchers})
+		c.Gateways[len(c.Gateways)-1].Separate = g.Separate
 		c.Gateways[len(c.Gateways)-1].Differences = inherit.Differences(view, g, furthest.Gateways)
 		c.Gateways[len(c.Gateways)-1].Weaknesses = slices.Sorted(maps.Values(inherit.Weaknesses(g, furthest.Gateways)))
 	}
@@ -239,6 +247,13 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), cmp.Or(names[a.Member], hex(a.Member))))
 	}
 	return c
+}
+
+// isPrimary reports whether the lessor of a member is the primary. After a change of the leader, the previous primary may
+// not know that it is deposed, or may relay the status of its successor.
+func isPrimary(member uint64, lessor *leasepb.Status, all []answers) bool {
+	deposed := slices.ContainsFunc(all, func(a answers) bool { return a.lent.GetPrimary() && a.lent.Claim > lessor.GetClaim() })
+	return lessor.GetPrimary() && lessor.MemberId == member && !deposed
 }
 
 // isFurther prefers a confirmed store, because any other may hold abandoned entries.
@@ -265,7 +280,7 @@ func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
-		Lessor: a.lent.GetPrimary(), Trouble: problem, Remedy: remedy, Repairs: repairs(m, a.kept),
+		Trouble: problem, Remedy: remedy, Repairs: repairs(m, a.kept),
 		RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept), Warning: warning(a.ordered),
 	}
 }

@@ -4,8 +4,29 @@ import { get, poll } from './api.js'
 import { byID } from './dom.js'
 import { health } from './health.js'
 
-// status has the properties cluster, samples and error. It emits "change".
+const samplesKeptSeconds = 3600
+const eventsKept = 50
+
+// status has the properties cluster, samples, events, since and error. It emits "change".
 export const status = new EventTarget()
+
+// Behind a balancer, each response may come from another gateway, and a new gateway has no history. mergeSamples
+// therefore keeps the known samples, and adds those that are earlier or later.
+export function mergeSamples(known, received) {
+  const earlier = received.filter(s => !known.length || s.Unix < known[0].Unix)
+  const all = [...earlier, ...known, ...received.filter(s => s.Unix > known.at(-1)?.Unix)]
+  return all.filter(s => s.Unix >= all.at(-1).Unix - samplesKeptSeconds)
+}
+
+// mergeEvents keeps the first report of each event. Gateways notice a change at different times, so an event is a
+// duplicate if it repeats the previous state of its subject.
+export function mergeEvents(known, received) {
+  const isNew = e => !known.some(k => k.Unix === e.Unix && k.Subject === e.Subject && k.State === e.State)
+  const states = new Map()
+  return [...known, ...received.filter(isNew)].sort((a, b) => a.Unix - b.Unix)
+    .filter(e => states.get(e.Subject) !== e.State && states.set(e.Subject, e.State))
+    .slice(-eventsKept)
+}
 
 function publish(changes, level, text) {
   Object.assign(status, changes).dispatchEvent(new Event('change'))
@@ -14,11 +35,14 @@ function publish(changes, level, text) {
 }
 
 export function watchCluster(signal) {
-  publish({ cluster: null, error: null }, '', '')
+  publish({ cluster: null, samples: [], events: [], since: Infinity, error: null }, '', '')
   poll(signal, async () => {
-    const { Cluster, Samples } = await get('cluster', {}, signal)
+    const { Cluster, Samples, Events, Since } = await get('cluster', {}, signal)
     const { level, title, members } = health(Cluster)
-    publish({ cluster: Cluster, samples: Samples ?? [], error: null }, level, level === 'bad' ? title : members)
+    const samples = mergeSamples(status.samples, Samples ?? [])
+    const events = mergeEvents(status.events, Events ?? [])
+    const since = Math.min(status.since, Since ?? Cluster.collected)
+    publish({ cluster: Cluster, samples, events, since, error: null }, level, level === 'bad' ? title : members)
   }, error => {
     if (error.status === 403) publish({ cluster: null, error }, '', '')
     else publish({ error }, 'bad', error.status ? 'Status unavailable' : 'Not responding')

@@ -1,18 +1,28 @@
-// The overview: health, totals, members, plots and gateways.
+// The overview: the picture of the cluster, its health, recent events, totals, plots, and details on request.
 
 import { status } from './cluster.js'
 import { el, refill } from './dom.js'
 import { count, duration, number, plural, size, time } from './format.js'
 import { health, isVoter, levels, trouble } from './health.js'
+import { byName, picture } from './picture.js'
 import { Plot, series } from './plot.js'
 import { visible } from './text.js'
-import { card, figures, rootFailure, table } from './widgets.js'
+import { figures, rootFailure, table } from './widgets.js'
+
+const eventsShown = 20
 
 export function overviewView(root, _params, signal) {
   const [problem, summary, totals, members, gateways] = ['div#problem', 'div#health', 'div#figures', 'div#members.grid', 'div'].map(s => el(s))
   const plots = series.map(s => new Plot(s))
   const scope = el('h2', 'Activity of the whole cluster')
-  const content = el('div.stack', summary, totals, members, el('div#plots', scope, plots.map(p => p.element)), card('gateways', 'Gateways', gateways))
+  const drawing = el('section#picture.card', { ariaLabel: 'The cluster' })
+  const since = el('span.soft')
+  const events = el('ul', { tabIndex: 0, ariaLabel: 'Recent events' })
+  const content = el('div.stack', drawing,
+    el('div.grid.halves', summary, el('section#journal.card', el('h2', el('span', 'Recent events'), since), events)),
+    totals, el('div#plots', scope, plots.map(p => p.element)),
+    el('details#raft.card', el('summary', 'Raft counters and details of the members'), members),
+    el('details#gateways.card', el('summary', 'Addresses and caches of the gateways'), gateways))
   root.append(problem, content)
 
   function update() {
@@ -21,17 +31,23 @@ export function overviewView(root, _params, signal) {
     content.classList.toggle('stale', Boolean(error))
     if (!cluster) return refill(problem, error ? rootFailure(error) : el('p.empty', 'Loading…'))
     refill(problem, error && el('p.notice.bad', `${error.message}. This is the status of ${time(cluster.collected)}.`))
+    refill(drawing, picture(cluster, samples.at(-1)))
+    refill(since, `since ${time(status.since)}`)
+    refill(events, eventItems(status.events))
     refill(summary, banner(cluster))
     refill(totals, clusterFigures(cluster))
     refill(members, cluster.members.toSorted(byName).map(m => memberCard(m, cluster.collected)))
-    refill(gateways, gatewayTable(cluster.gateways))
+    refill(gateways, gatewayTable(cluster.gateways.toSorted(byName)))
     for (const plot of plots) plot.update(samples)
   }
   status.addEventListener('change', update, { signal })
   update()
 }
 
-const byName = (a, b) => !a.name - !b.name || a.name.localeCompare(b.name, 'en', { numeric: true })
+function eventItems(events) {
+  if (!events.length) return el('li.soft', 'Nothing has changed.')
+  return events.slice(-eventsShown).reverse().map(e => el(`li.${e.Level}`, el('span.soft', time(e.Unix)), el('span.dot'), visible(e.Text)))
+}
 
 function banner(cluster) {
   const { level, title, members, meaning } = health(cluster)
@@ -89,7 +105,7 @@ function memberCard(m, now) {
 
 function gatewayTable(gateways) {
   const load = g => ['connections', 'requests', 'events'].map(figure => g.load ? number(g.load[figure]) : '–')
-  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number(g.watchers), ...load(g), ...cacheCells(g.load?.cache)].map(visible))
+  const rows = gateways.map(g => [g.name, g.member, g.client_urls.join(', '), number((g.load ?? g).watchers), ...load(g), ...cacheCells(g.load?.cache)].map(visible))
   const titles = ['Name', 'Member', 'Client URLs', '>Watchers', '>Connections', '>Requests/s', '>Events/s', '>Cache hits', '>Cache fill']
   return table(titles, rows, 'No gateway is registered.')
 }

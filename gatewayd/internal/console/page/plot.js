@@ -3,11 +3,13 @@
 import { el, fill, svg } from './dom.js'
 import { number, time } from './format.js'
 
+// A series with a second, dashed line has a label for each line.
 export const series = [
+  { field: 'CacheReads', dashed: 'StoreReads', labels: ['caches', 'stores'], name: 'Reads', unit: '/s', help: "Reads served from the gateways' caches, and reads that reach the stores (dashed)" },
   { field: 'Writes', name: 'Writes', unit: '/s', help: 'New revisions per second in the cluster' },
+  { field: 'ReadMillis', dashed: 'ReadP99Millis', labels: ['mean', 'p99'], name: 'Read latency', unit: ' ms', help: 'Time to serve a read at all gateways: mean, and p99 (dashed)' },
+  { field: 'WriteMillis', dashed: 'WriteP99Millis', labels: ['mean', 'p99'], name: 'Write latency', unit: ' ms', help: 'Time to serve a write at all gateways: mean, and p99 (dashed)' },
   { field: 'Requests', name: 'Requests', unit: '/s', help: 'Requests per second at all gateways' },
-  { field: 'WriteMillis', p99: 'WriteP99Millis', name: 'Write latency', unit: ' ms', help: 'Time to serve a write at all gateways: mean, and p99 (dashed)' },
-  { field: 'ReadMillis', p99: 'ReadP99Millis', name: 'Read latency', unit: ' ms', help: 'Time to serve a read at all gateways: mean, and p99 (dashed)' },
   { field: 'Behind', name: 'Store lag (entries)', unit: '', help: 'Committed log entries that the slowest store has not applied' },
 ]
 
@@ -42,13 +44,13 @@ export class Plot {
 
   update(samples) {
     this.#samples = samples
-    const top = axisTop(Math.max(0, ...samples.flatMap(s => [s[this.#series.field] ?? 0, s[this.#series.p99] ?? 0])))
+    const top = axisTop(Math.max(0, ...samples.flatMap(s => [s[this.#series.field] ?? 0, s[this.#series.dashed] ?? 0])))
     fill(this.#values, [top, top / 2, 0].map(n => el('span', n.toLocaleString('en', { notation: 'compact' }) + this.#series.unit)))
     fill(this.#times, samples.length > 1 ? [0, 0.5, 1].map(share => el('span', time(this.#timeAt(share)))) : 'Collecting samples…')
     fill(this.#drawing, svg('path', { d: 'M0 0H100M0 50H100M0 100H100' }), this.#lines(this.#series.field, top).map(points => [
       svg('polygon', { points: `${points[0][0]},100 ${points.join(' ')} ${points.at(-1)[0]},100` }),
       svg('polyline', { points: [points[0], ...points].join(' ') }), // the repeated point draws a lone sample as a dot
-    ]), this.#lines(this.#series.p99, top).map(points => svg('polyline', { class: 'p99', points: [points[0], ...points].join(' ') })))
+    ]), this.#lines(this.#series.dashed, top).map(points => svg('polyline', { class: 'dashed', points: [points[0], ...points].join(' ') })))
     this.#select(this.#selected)
   }
 
@@ -84,10 +86,11 @@ export class Plot {
   #select(unix) {
     this.#selected = unix
     const sample = this.#samples[this.#index()]
-    const [value, p99] = [this.#series.field, this.#series.p99].map(f => sample?.[f] === undefined ? '–' : number(sample[f]) + this.#series.unit)
+    const [value, second] = [this.#series.field, this.#series.dashed].map(f => sample?.[f] === undefined ? '–' : number(sample[f]) + this.#series.unit)
+    const { labels } = this.#series
     const marked = Boolean(unix && sample)
     this.#value.ariaLive = marked ? 'polite' : 'off'
-    fill(this.#value, marked && el('span.soft', `${time(sample.Unix)} `), this.#series.p99 ? `mean ${value}, p99 ${p99}` : value)
+    fill(this.#value, marked && el('span.soft', `${time(sample.Unix)} `), labels ? `${labels[0]} ${value}, ${labels[1]} ${second}` : value)
     this.#cursor.hidden = !marked
     if (marked) this.#cursor.style.left = `${this.#percentOf(sample)}%`
   }
