@@ -142,8 +142,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 
 // AddEngineFlags adds the flags for Config.Engine and Config.EngineOptions.
 func AddEngineFlags(fs *pflag.FlagSet, engine *string, options *[]string) {
-	fs.StringVar(engine, "engine", *engine, "storage engine of the index: "+strings.Join(datadir.DurableEngines(), ", ")+
-		", or memory (loses all data at a stop); a store with another durable engine converts its index; empty keeps the store's engine, and is badger for a new store")
+	fs.Var(&engineFlag{name: engine}, "engine", "storage engine of the index: "+strings.Join(datadir.DurableEngines(), ", ")+
+		", or memory (loses all data at a stop); a store with another durable engine converts its index; empty keeps an earlier --engine or else the store's engine, and is badger for a new store")
 	fs.StringSliceVar(options, "engine-option", *options, "option of the storage engine, as NAME=VALUE; repeat the flag or use commas for several options")
 }
 
