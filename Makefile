@@ -10,10 +10,10 @@ run: build ## Run a cluster until Ctrl-C; ARGS=--console-writes passes a flag to
 	@echo "The client is bin/etcdctl. Ctrl-C stops the cluster."
 	bin/quartet up $(ARGS)
 
-compose: ## Build the image, and start the cluster of docker-compose.yml
+compose: ## Start the cluster of docker-compose.yml, or apply the clone and .env while it serves
 	deploy/docker/up.sh $(ARGS)
 
-upgrade: ## Build the image, and upgrade that cluster while it serves
+upgrade: ## Like "make compose" for a running cluster, but keep its balancer
 	deploy/docker/up.sh --upgrade
 
 build: ## Build bin/quartet and bin/etcdctl

@@ -1,7 +1,7 @@
 # A cluster of three members, each of which runs as three daemons. NATS carries the change feed to the gateways.
 # The service "quartet" balances clients over the gateways:
 #
-#   make compose                    (or: docker compose up --build --detach)
+#   make compose                    (starts the cluster, and later applies each change while it serves)
 #   bin/etcdctl put /hello world    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
 #
 # deploy/docs/compose.md describes the variables and the profiles. An application includes deploy/docker/include.yml instead,
@@ -96,7 +96,7 @@ x-member: &member
   profiles: [compact]
   entrypoint: [/quartet, compose-member]
   # A member resolves the host of a peer URL to its alias on the network "peers", and opens its own peer port only there.
-  # Only deploy/docker/upgrade.sh sets QUARTET_PEER_BIND.
+  # Only deploy/docker/apply.sh sets QUARTET_PEER_BIND.
   dns_search: [peers.internal]
   dns_opt: ["ndots:1"]
   working_dir: /data
@@ -116,13 +116,15 @@ x-flags:
   - &m2 --member=name=m2,peer=https://consensusd-2:2480,store=stored-2:2481,lease=leased-2:2482
   - &m3 --member=name=m3,peer=https://consensusd-3:2480,store=stored-3:2481,lease=leased-3:2482
   - &initial-cluster --initial-cluster=m1=http://member-1:2380,m2=http://member-2:2380,m3=http://member-3:2380
+  - &engine --engine=${QUARTET_ENGINE:-}
   - &log-level --log-level=${QUARTET_LOG_LEVEL:-info}
 
 services:
+  # Replacing the balancer cuts all connections, so it takes only the variables that it needs.
   quartet:
     <<: *daemon
     command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=gatewayd:2379",
-      --health-check, --retry-delay=2s, *log-level]
+      --health-check, --retry-delay=2s]
     environment: *client
     volumes: ["certs:/certs:ro", "tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
@@ -166,6 +168,7 @@ services:
       QUARTET_BIND: ${QUARTET_BIND:-}
       QUARTET_CHECK_IGNORE: ${QUARTET_CHECK_IGNORE:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
+      QUARTET_ENGINE: ${QUARTET_ENGINE:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
       QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
@@ -216,7 +219,7 @@ services:
     volumes: ["consensus-1:/data", "certs:/certs:ro"]
   stored-1:
     <<: *stored
-    command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
+    command: [stored, --name=stored-1, *engine, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
     volumes: ["store-1:/data", "certs:/certs:ro"]
   leased-1:
     <<: *leased
@@ -228,7 +231,7 @@ services:
     volumes: ["consensus-2:/data", "certs:/certs:ro"]
   stored-2:
     <<: *stored
-    command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
+    command: [stored, --name=stored-2, *engine, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
     volumes: ["store-2:/data", "certs:/certs:ro"]
   leased-2:
     <<: *leased
@@ -240,7 +243,7 @@ services:
     volumes: ["consensus-3:/data", "certs:/certs:ro"]
   stored-3:
     <<: *stored
-    command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
+    command: [stored, --name=stored-3, *engine, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
     volumes: ["store-3:/data", "certs:/certs:ro"]
   leased-3:
     <<: *leased
@@ -267,7 +270,7 @@ services:
   member-1:
     <<: *member
     build: *build
-    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --self-heal, --name=m1, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://member-1:2379", --adapt-client-urls,
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
@@ -276,7 +279,7 @@ services:
 
   member-2:
     <<: *member
-    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --self-heal, --name=m2, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://member-2:2379", --adapt-client-urls,
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
@@ -285,7 +288,7 @@ services:
 
   member-3:
     <<: *member
-    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --self-heal, --name=m3, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://member-3:2379", --adapt-client-urls,
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
@@ -297,7 +300,7 @@ services:
     profiles: [single]
     entrypoint: [/quartet, compose-member]
     build: *build
-    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
+    command: [member, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["single:/data", "certs:/certs:ro"]

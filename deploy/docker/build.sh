@@ -26,4 +26,7 @@ install "$bin/quartet" "$context/image"
 install "$bin/etcdctl" "$context/image/bin"
 # The Dockerfile's later stages, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"
-DOCKER_BUILDKIT=0 docker build --quiet ${2:+--target "$2"} --label "quartet.built-as=$image" --tag "$image" "$context"
+# Attestations would give each build another ID, and so restart every container. Docker warns if it lacks buildx, although
+# these stages work with either builder, so its output is shown only after a failure.
+output=$(BUILDX_NO_DEFAULT_ATTESTATIONS=1 docker build ${2:+--target "$2"} --label "quartet.built-as=$image" --tag "$image" "$context" 2>&1) ||
+  { echo "$output" >&2; exit 1; }

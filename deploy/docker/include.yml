@@ -81,7 +81,7 @@ x-member: &member
   profiles: [quartet-compact]
   entrypoint: [/quartet, compose-member]
   # A member resolves the host of a peer URL to its alias on the network "peers", and opens its own peer port only there.
-  # Only deploy/docker/upgrade.sh sets QUARTET_PEER_BIND.
+  # Only deploy/docker/apply.sh sets QUARTET_PEER_BIND.
   dns_search: [peers.internal]
   dns_opt: ["ndots:1"]
   working_dir: /data
@@ -100,11 +100,13 @@ x-flags:
   - &m2 --member=name=m2,peer=https://quartet-consensusd-2:2480,store=quartet-stored-2:2481,lease=quartet-leased-2:2482
   - &m3 --member=name=m3,peer=https://quartet-consensusd-3:2480,store=quartet-stored-3:2481,lease=quartet-leased-3:2482
   - &initial-cluster --initial-cluster=m1=http://quartet-member-1:2380,m2=http://quartet-member-2:2380,m3=http://quartet-member-3:2380
+  - &engine --engine=${QUARTET_ENGINE:-}
   - &log-level --log-level=${QUARTET_LOG_LEVEL:-info}
 services:
+  # Replacing the balancer cuts all connections, so it takes only the variables that it needs.
   quartet:
     <<: *daemon
-    command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=quartet-gatewayd:2379", --health-check, --retry-delay=2s, *log-level]
+    command: [balancer, "--listen-addr=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--health-listen=0.0.0.0:2381", "--endpoints=quartet-gatewayd:2379", --health-check, --retry-delay=2s]
     environment: *client
     volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
@@ -145,6 +147,7 @@ services:
       QUARTET_BIND: ${QUARTET_BIND:-}
       QUARTET_CHECK_IGNORE: ${QUARTET_CHECK_IGNORE:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
+      QUARTET_ENGINE: ${QUARTET_ENGINE:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
       QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
@@ -190,7 +193,7 @@ services:
     volumes: ["quartet-consensus-1:/data", "quartet-certs:/certs:ro"]
   quartet-stored-1:
     <<: *stored
-    command: [stored, --name=stored-1, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
+    command: [stored, --name=stored-1, *engine, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
     volumes: ["quartet-store-1:/data", "quartet-certs:/certs:ro"]
   quartet-leased-1:
     <<: *leased
@@ -201,7 +204,7 @@ services:
     volumes: ["quartet-consensus-2:/data", "quartet-certs:/certs:ro"]
   quartet-stored-2:
     <<: *stored
-    command: [stored, --name=stored-2, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
+    command: [stored, --name=stored-2, *engine, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
     volumes: ["quartet-store-2:/data", "quartet-certs:/certs:ro"]
   quartet-leased-2:
     <<: *leased
@@ -212,7 +215,7 @@ services:
     volumes: ["quartet-consensus-3:/data", "quartet-certs:/certs:ro"]
   quartet-stored-3:
     <<: *stored
-    command: [stored, --name=stored-3, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
+    command: [stored, --name=stored-3, *engine, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
     volumes: ["quartet-store-3:/data", "quartet-certs:/certs:ro"]
   quartet-leased-3:
     <<: *leased
@@ -234,19 +237,19 @@ services:
   quartet-member-1:
     <<: *member
     build: *build
-    command: [member, --self-heal, --name=m1, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
+    command: [member, --self-heal, --name=m1, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-1.peers.internal]}}
     volumes: ["quartet-member-1:/data", "quartet-certs:/certs:ro"]
   quartet-member-2:
     <<: *member
-    command: [member, --self-heal, --name=m2, --data-dir=/data, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
+    command: [member, --self-heal, --name=m2, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-2.peers.internal]}}
     volumes: ["quartet-member-2:/data", "quartet-certs:/certs:ro"]
   quartet-member-3:
     <<: *member
-    command: [member, --self-heal, --name=m3, --data-dir=/data, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
+    command: [member, --self-heal, --name=m3, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
     ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-3.peers.internal]}}
     volumes: ["quartet-member-3:/data", "quartet-certs:/certs:ro"]
@@ -255,7 +258,7 @@ services:
     profiles: [quartet-single]
     entrypoint: [/quartet, compose-member]
     build: *build
-    command: [member, --data-dir=/data, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
+    command: [member, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
     ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
     volumes: ["quartet-single:/data", "quartet-certs:/certs:ro"]
     networks: [quartet-clients]

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the image and bin/etcdctl, and starts the cluster of docker-compose.yml. The arguments go to Compose's "up".
-# With --upgrade, it runs upgrade.sh instead of "up".
+# Builds the image and bin/etcdctl. apply.sh then starts or changes the cluster of docker-compose.yml. The arguments go to
+# Compose's "up". With --upgrade, it runs upgrade.sh instead.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 fail() { echo "$1" >&2; exit 1; }
@@ -39,8 +39,4 @@ if [[ ! -e bin/etcdctl && $OSTYPE == linux* ]]; then
 fi
 
 [[ ${1-} != --upgrade ]] || { deploy/docker/upgrade.sh; exit; }
-# "up --detach" would hide the warnings, and may stop containers before it fails.
-$compose run --rm -T check </dev/null
-stop="To stop the cluster and keep its data, run: $compose --profile '*' down"
-$compose up --detach "$@" || fail "The start failed. If no reason is shown above, run: $compose logs check-members probe"$'\n'"$stop"
-echo "$stop"
+deploy/docker/apply.sh -- "$@"

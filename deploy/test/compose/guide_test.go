@@ -17,7 +17,7 @@ import (
 
 const guidePage = "deploy/docs/compose.md"
 
-var fenced = regexp.MustCompile("(?s)```\\w+\n(.*?)```")
+var fenced = regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```")
 
 var clientExport = regexp.MustCompile(`(?m)^export ETCDCTL_.*\n`)
 
@@ -58,7 +58,7 @@ func TestGuide(t *testing.T) {
 		list, err := cl.MemberList(c.ctx)
 		return err == nil && strings.Contains(fmt.Sprint(list.Members), "http://"+leader+":1")
 	})
-	c.shell("leader=" + leader + "\n" + kill[1])
+	c.shell(kill[1])
 	old := c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 }).member("m2").ID
 
 	c.shell(c.blocks("Wipe a member")[0])
@@ -141,7 +141,7 @@ func (c *composed) follow(block string) string {
 // adapt gives a block the project's name, image, ports and directory.
 func (c *composed) adapt(block string) string {
 	return strings.NewReplacer(
-		"make compose", "(set -a; . "+c.dir+"/.env; make compose)", "make upgrade", "(set -a; . "+c.dir+"/.env; make upgrade)",
+		"make ", "sh -c 'set -a; . "+c.dir+`/.env; exec make "$@"' make `,
 		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
 		"quartet:latest", c.image, "quartet:own", c.image+"-own",
 		"rescue etcdctl", "rescue etcdctl", "etcdctl --endpoints=https", "etcdctl --endpoints=https", // these keep their endpoints
@@ -184,9 +184,15 @@ func TestApplication(t *testing.T) {
 	t.Cleanup(func() { c.program = append(c.program, "--profile", "quartet-backup") })
 	c.waitHealthy("quartet-backup")
 	gateway := c.container("quartet-gatewayd")
+	c.set("QUARTET_LOG_LEVEL", "warn")
 	c.run("deploy/docker/upgrade.sh", c.program[slices.Index(c.program, "--project-name"):]...)
 	if slices.Contains(c.containers("quartet-gatewayd"), gateway) {
 		t.Error("the upgrade has kept the old gateway")
+	}
+	c.set("QUARTET_GATEWAYS", "2")
+	c.run("deploy/docker/apply.sh", c.program[slices.Index(c.program, "--project-name"):]...)
+	if len(c.containers("quartet-gatewayd")) != 2 || len(c.containers("app")) > 0 {
+		t.Error("the change has not added a gateway, or has started the application")
 	}
 	for _, service := range own {
 		command := c.docker("inspect", "--format={{.Config.Cmd}}", c.container(service))

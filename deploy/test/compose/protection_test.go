@@ -20,7 +20,7 @@ func TestProtectedProfiles(t *testing.T) {
 
 	c.set("COMPOSE_PROFILES", "backup")
 	for _, section := range []string{"Enable auth", "Enable TLS", "Require client certificates"} {
-		c.follow(c.blocks(section)[0])
+		c.follow(strings.Join(c.blocks(section), ""))
 	}
 	c.waitHealthy("backup")
 	c.requireProtected("quartet", "default", balancerPort)

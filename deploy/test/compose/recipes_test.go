@@ -74,7 +74,7 @@ func (c *composed) upgrade() {
 	c.write(filepath.Join(c.dir, "next", "Dockerfile"), "FROM "+c.image+"\nLABEL quartet.built-as=next\n")
 	c.docker("build", "--tag", c.image, filepath.Join(c.dir, "next"))
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
-	c.shell(c.blocks("Upgrade")[0])
+	c.shell(c.blocks("Upgrade")[1])
 	finish()
 	c.replaceBalancer(1)
 }

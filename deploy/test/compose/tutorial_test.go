@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -25,7 +26,9 @@ const (
 var (
 	// tutorialStep matches a block of commands, a block of output, or the edit in the console.
 	tutorialStep = regexp.MustCompile("(?s)```(sh|text)\n(.*?)```|replace the value with `(\\w+)`")
-	workerLine   = regexp.MustCompile(`(?m)^(alpha|beta): .*$`)
+	// gatewayRow matches the request rate and the hit rate of a gateway in the status. A long name has a line of its own.
+	gatewayRow = regexp.MustCompile(`(?m)^.* m\d +([\d.]+) +\d+ +(\d+)% .*\n`)
+	workerLine = regexp.MustCompile(`(?m)^(alpha|beta): .*$`)
 )
 
 // TestTutorial types the tutorial's commands into one shell, and waits for each output that the page shows.
@@ -37,6 +40,7 @@ func TestTutorial(t *testing.T) {
 	c.run("deploy/docker/build.sh", c.image)
 	c.compose("up", "--no-start", "--no-deps", "stored-1")
 	names := c.renameProject("quartet-tutorial", "quartet:tutorial")
+	c.env = append(c.env, "QUARTET_ENDPOINTS="+c.addr(balancerPort))
 	page := c.read("deploy/docs/tutorial.md")
 	term := c.openTerminal()
 	var began int // where the output of the last step begins
@@ -44,9 +48,13 @@ func TestTutorial(t *testing.T) {
 		switch step[1] {
 		case "sh":
 			began = len(term.screen())
-			term.enter(names.Replace(step[2]))
+			term.enter(names.Replace(strings.ReplaceAll(step[2], "127.0.0.1:2379", c.addr(balancerPort))))
 		case "text":
-			c.eventually("the step prints\n"+step[2], func() bool { return shows(term.screen()[began:], step[2]) })
+			sample := gatewayRow.ReplaceAllString(step[2], "")
+			c.eventually("the step prints\n"+sample, func() bool { return shows(term.screen()[began:], sample) })
+			if sample != step[2] {
+				c.requireSharedReads(term.screen()[began:])
+			}
 		default:
 			began = len(term.screen())
 			c.editInConsole("/config/greeting", step[3])
@@ -61,6 +69,24 @@ func TestTutorial(t *testing.T) {
 	}
 	if strings.Contains(term.screen(), `"logger":"etcd-client"`) {
 		t.Error("a client has logged a failed call")
+	}
+}
+
+// requireSharedReads expects a status with three gateways. Each must have a fair share of the requests, and must serve
+// nearly all reads from its cache.
+func (c *composed) requireSharedReads(status string) {
+	var rates []float64
+	for _, row := range gatewayRow.FindAllStringSubmatch(status, -1) {
+		rate, err := strconv.ParseFloat(row[1], 64)
+		c.must(err)
+		hits, err := strconv.Atoi(row[2])
+		c.must(err)
+		if hits >= 90 {
+			rates = append(rates, rate)
+		}
+	}
+	if len(rates) != gatewaysMax || slices.Min(rates) < slices.Max(rates)/2 {
+		c.t.Errorf("the gateways do not share the reads, or do not serve them from their caches:\n%s", status)
 	}
 }
 

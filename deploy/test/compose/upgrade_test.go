@@ -26,22 +26,25 @@ var (
 	daemons        = strings.Fields("gatewayd nats stored-1 stored-2 stored-3 leased-1 leased-2 leased-3 consensusd-1 consensusd-2 consensusd-3")
 )
 
+// withPlainUp adapts a block of the guide to the release, which has no "make compose".
+var withPlainUp = strings.NewReplacer("make compose", "docker compose up --detach")
+
 // TestUpgradeProtected upgrades a cluster with auth, TLS, three gateways and a backup. The cluster was restored, so
 // the upgrade also replaces its signing key. The certificate must gain the new names of the Compose file and of .env.
 func TestUpgradeProtected(t *testing.T) {
 	c := newReleased(t)
 	c.set("QUARTET_GATEWAYS", "3")
 	c.set("COMPOSE_PROFILES", "backup")
-	c.follow(c.blocks("Enable auth")[0])
-	c.follow(c.blocks("Enable TLS")[0])
-	c.follow("etcdctl snapshot save backup.db\n" + c.blocks("Restore")[1])
+	c.follow(withPlainUp.Replace(c.blocks("Enable auth")[0]))
+	c.follow(withPlainUp.Replace(c.blocks("Enable TLS")[0]))
+	c.follow("etcdctl snapshot save backup.db\n" + withPlainUp.Replace(c.blocks("Restore")[1]))
 	c.waitHealthy("backup")
 	c.updateClone()
 	c.set("QUARTET_HOSTS", "db.example.com")
 	secure, err := transport.TLSInfo{TrustedCAFile: filepath.Join(c.dir, "ca.crt")}.ClientConfig()
 	c.must(err)
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}, TLS: secure, Username: "root", Password: "change-me"})
-	c.shell(c.blocks("Upgrade")[0])
+	c.shell(c.blocks("Upgrade")[1])
 	finish()
 	for _, name := range []string{"member-2", "db.example.com"} {
 		dialer := tls.Dialer{Config: &tls.Config{RootCAs: secure.RootCAs, ServerName: name}}
@@ -63,7 +66,7 @@ func TestUpgradeInterrupted(t *testing.T) {
 	for _, event := range []string{"create gatewayd", "kill gatewayd", "create stored", "die consensusd", "destroy leased", "create consensusd", "die nats"} {
 		c.interruptUpgrade(event)
 	}
-	c.shell(c.blocks("Upgrade")[0])
+	c.shell(c.blocks("Upgrade")[1])
 	finish()
 	c.replaceBalancer(1)
 }
@@ -71,11 +74,12 @@ func TestUpgradeInterrupted(t *testing.T) {
 // TestUpgradeCompact also moves the peer ports to their own network.
 func TestUpgradeCompact(t *testing.T) {
 	c := newReleased(t)
-	c.shell(c.blocks("Profiles")[0])
+	c.compose(append([]string{"up", "--detach"}, compactMembers...)...)
+	c.waitListed(c.client(c.addr(compactPort)), len(compactMembers))
 	c.updateClone()
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(compactPort), c.addr(compactPort + 1), c.addr(compactPort + 2)}})
 	c.interruptUpgrade("die member")
-	c.shell(c.blocks("Upgrade")[0])
+	c.shell(c.blocks("Upgrade")[1])
 	finish()
 	c.requireUpgraded(compactMembers...)
 	for _, member := range compactMembers {
@@ -95,17 +99,17 @@ func TestUpgradeStopsAtUnhealthyMember(t *testing.T) {
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
 	override := filepath.Join(c.root, "docker-compose.override.yml")
 	c.write(override, "services: {gatewayd: {entrypoint: [/missing]}}")
-	c.shell("! " + c.blocks("Upgrade")[0])
+	c.shell("! " + c.blocks("Upgrade")[1])
 	c.write(override, "services: {stored-1: &broken {entrypoint: [/quartet, --broken=true]}, stored-2: *broken, stored-3: *broken}")
 	for range 2 {
-		out := c.shell("export WAIT_SECONDS=30; ! " + c.blocks("Upgrade")[0])
+		out := c.shell("export WAIT_SECONDS=30; ! " + c.blocks("Upgrade")[1])
 		replaced := slices.DeleteFunc([]string{"stored-1", "stored-2", "stored-3"}, func(store string) bool { return !c.isUpgraded(store) })
 		if len(replaced) != 1 || !strings.Contains(out, "repeat the command") {
 			t.Fatalf("the upgrade has replaced %s:\n%s", replaced, out)
 		}
 	}
 	c.run("rm", override)
-	c.shell(c.blocks("Upgrade")[0])
+	c.shell(c.blocks("Upgrade")[1])
 	finish()
 	c.requireUpgraded(daemons...)
 }
@@ -141,7 +145,7 @@ func (c *composed) interruptUpgrade(event string) {
 	c.must(err)
 	c.must(events.Start())
 	var out strings.Builder
-	upgrade := exec.CommandContext(c.ctx, "sh", "-ec", c.adapt(c.blocks("Upgrade")[0]))
+	upgrade := exec.CommandContext(c.ctx, "sh", "-ec", c.adapt(c.blocks("Upgrade")[1]))
 	upgrade.Dir = c.root
 	upgrade.Env = c.env
 	upgrade.Stdout = &out
@@ -177,7 +181,7 @@ func (c *composed) replaceBalancer(gateways int) {
 		return all
 	}
 	before := list()
-	c.shell(c.blocks("Upgrade")[1])
+	c.shell(c.blocks("Upgrade")[0])
 	after := list()
 	if !slices.Equal(before, after) || len(after) != len(daemons)-1+gateways {
 		c.t.Errorf("with %d gateways, the upgrade left %s, and the next step left %s", gateways, before, after)

@@ -1,0 +1,61 @@
+# What apply.sh tells its user before a change, during a long wait, and at the end.
+
+# protections reads variables, as in an environment or a Compose file, and prints the kinds that clients must match.
+protections() { sed -nE "/(=|: \"\"|: '')\$/d; s/^ *QUARTET_(GATEWAYD|MEMBER)_(CERT_FILE|TRUSTED_CA_FILE|ROOT_PASSWORD)[=:].*/\2/p" | sort -u; }
+protections_of() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$1" | protections; }
+
+# announce names the changes that clients will notice.
+announce() {
+  local service id
+  for service in $(changed "$gateway" "${compact[@]}" "$single"); do
+    for id in $(running "$service"); do
+      [[ $(protections_of "$id") == "$(service_config "$service" | protections)" ]] ||
+        echo 'Note: a change of TLS or auth cannot avoid a pause. Each client fails until it has the new settings.'
+    done
+  done | uniq
+  if will_restart "$gateway" && has_fixed_port $(running "$gateway"); then
+    echo 'Note: the gateways have fixed host ports, so they restart together. Clients pause until they are back.'
+  fi
+  [[ ! $upgrade ]] || return 0
+  ! will_restart "$single" || echo 'Note: the single member must restart. Its clients pause until it is back.'
+  ! will_restart quartet || echo 'Note: the last step must replace the balancer. Requests in flight then fail, and clients pause briefly.'
+}
+
+will_restart() { [[ $(running "$1") && $(changed "$1") ]]; }
+
+keep_waiting() { printf '%s\n' "Still waiting until $1:" '' "$(explain)" ''; }
+give_up() { fail "$(explain)" '' "Gave up waiting until $1. Remove the cause, and repeat the command."; }
+
+# explain prints the cluster's status, and the last log lines of each container that is in trouble.
+explain() {
+  local filter name
+  status || true
+  for filter in status=restarting health=unhealthy; do
+    for name in $(docker ps --format '{{.Names}}' --filter=label=com.docker.compose.project="$project" --filter="$filter"); do
+      printf '\n%s is %s. Its log ends with:\n' "$name" "${filter#*=}"
+      docker logs --tail 3 "$name" 2>&1 || true
+    done
+  done
+}
+
+# summarize TITLE SERVER SERVICE... says how to use a cluster. SERVER has its TLS settings, and the services have its ports.
+summarize() {
+  local green= plain= scheme=http protected addresses
+  [[ ! -t 1 || ${NO_COLOR-} ]] || { green=$'\e[32m'; plain=$'\e[0m'; }
+  protected=$(service_config "$2" | protections)
+  [[ $protected != *CERT_FILE* ]] || scheme=https
+  addresses=$(for service in "${@:3}"; do echo "$scheme://$(host_address "$service" 2379)"; done | paste -sd, -)
+  printf '\n%s\n' "$green$1 is healthy.$plain"
+  echo "  Endpoint  $addresses"
+  echo "  Console   $scheme://$(host_address "$3" 2378)"
+  if [[ $protected || ! -x bin/etcdctl ]]; then
+    echo "  Try       ${program[*]} exec $3 quartet status"
+  elif [[ $addresses == http://127.0.0.1:2379 ]]; then
+    echo '  Try       bin/etcdctl put /hello world'
+  else
+    echo "  Try       bin/etcdctl --endpoints=$addresses put /hello world"
+  fi
+  echo "  Stop      ${program[*]} --profile '*' down"
+}
+
+host_address() { docker port "$(running "$1")" "$2" | sed -n '1{s/^0\.0\.0\.0:/127.0.0.1:/;p;}'; }

@@ -1,0 +1,80 @@
+# Functions that examine and change the containers of a Compose project. apply.sh sources this file, and sets "program"
+# (Compose with its flags), "project", "prefix" and "config" (the output of "compose config").
+
+: "${WAIT_SECONDS:=600}"
+# A wait that takes this long explains itself once.
+explain_seconds=20
+# A container that Docker has restarted this often is taken as unable to start.
+restarts_max=6
+
+fail() { printf '%s\n' "$@" >&2; exit 1; }
+compose() { "${program[@]}" "$@" </dev/null; }
+
+# quietly shows the output of a command only if the command fails.
+quietly() {
+  local output
+  output=$("$@" 2>&1) || fail "$output"
+}
+
+# service_config SERVICE prints the service's part of the configuration.
+service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
+
+read_hashes() { hashes=$(compose --profile="$prefix"{compact,single,backup} config --hash='*' 2>/dev/null); }
+
+# list SERVICE... prints a line for each container of the services: its ID, service and state, and "outdated" if "up" would
+# replace it. Docker shows the ID of an image in place of its name once that name belongs to another image.
+list() {
+  local id service state hash image
+  docker ps --all --no-trunc --filter=label=com.docker.compose.{project="$project",oneoff=False} --format \
+    '{{.ID}} {{.Label "com.docker.compose.service"}} {{.State}} {{.Label "com.docker.compose.config-hash"}} {{.Image}}' |
+    while read -r id service state hash image; do
+      [[ " $* " == *" $service "* ]] || continue
+      [[ $hashes == *"$service $hash"* && $image != sha256:* ]] || state+=' outdated'
+      echo "$id $service $state"
+    done
+}
+
+# These print IDs of the containers of the given services. A container that waits for its next restart is active, but not running.
+containers() { list "$@" | cut -d' ' -f1; }
+running() { list "$@" | awk '$3 == "running" || $3 == "paused" { print $1 }'; }
+active() { list "$@" | awk '$3 == "running" || $3 == "restarting" { print $1 }'; }
+outdated() { list "$@" | awk '$4 { print $1 }'; }
+
+# These print those of the given services that have an outdated container, or no running one.
+changed() { list "$@" | awk '$4 { print $2 }' | sort -ur; }
+stopped() { printf '%s\n' "$@" | grep -vxF "$(list "$@" | awk '$3 == "running" || $3 == "paused" { print $2 }')" || true; }
+
+# up VERB [SERVICE...] starts the services with their new settings, and notes their containers for await.
+up() {
+  (($# > 1)) || return 0
+  echo "$*."
+  quietly compose up --detach --no-deps "${@:2}"
+  started=$(containers "${@:2}")
+}
+
+# are_healthy ID... succeeds if the containers pass Docker's health check.
+are_healthy() { [[ $(docker inspect --format '{{.State.Health.Status}}' "$@" | sort -u) == healthy ]]; }
+
+# has_fixed_port ID... succeeds if a second container of the same service could not publish its ports.
+has_fixed_port() { [[ $(docker inspect --format '{{range .HostConfig.PortBindings}}{{range .}}{{.HostPort}}{{end}}{{end}}' "$@") == *[1-9]* ]]; }
+
+# keeps_exiting succeeds if one of the containers in "started" is unable to start.
+keeps_exiting() {
+  local restarts
+  restarts=$(docker inspect --format '{{if .State.Restarting}}{{.RestartCount}}{{end}}' ${started-} 2>/dev/null | sort -n | tail -1) || true
+  ((${restarts:-0} >= restarts_max))
+}
+
+# await WHAT COMMAND... repeats a command until it succeeds.
+await() {
+  local began=$SECONDS explained=
+  until "${@:2}"; do
+    if ((SECONDS - began >= WAIT_SECONDS)) || keeps_exiting; then
+      give_up "$1"
+    elif ((SECONDS - began >= explain_seconds)) && [[ ! $explained ]]; then
+      explained=yes
+      keep_waiting "$1"
+    fi
+    sleep 1
+  done
+}
