@@ -2,8 +2,11 @@ package overview
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
@@ -32,6 +35,12 @@ func daemons(m *gatewaypb.Member, a answers, commit uint64) []*gatewaypb.Daemon 
 		}
 	}
 	return all
+}
+
+// isCompact reports whether the daemons of a member share a process, as under `quartet member` and `quartet up`.
+func isCompact(m *consensuspb.Member) bool {
+	inProcess := slices.ContainsFunc(m.PeerUrls, func(url string) bool { return strings.HasPrefix(url, "inproc://") })
+	return inProcess || (m.StoreAddress != "" && m.StoreAddress == m.ConsensusAddress)
 }
 
 func consensusTrouble(m *gatewaypb.Member, a answers, commit uint64) string {

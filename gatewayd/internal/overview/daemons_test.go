@@ -56,3 +56,16 @@ func TestOnlyOneLessorIsPrimary(t *testing.T) {
 		}
 	}
 }
+
+func TestCompactMembersAreRecognized(t *testing.T) {
+	for m, want := range map[*consensuspb.Member]bool{
+		{PeerUrls: []string{"http://a:1"}}:                                                                        false, // has not started
+		{PeerUrls: []string{"http://a:1"}, ConsensusAddress: "a:1", StoreAddress: "a:2"}:                          false,
+		{PeerUrls: []string{"http://a:1"}, ConsensusAddress: "a:1", StoreAddress: "a:1"}:                          true,
+		{PeerUrls: []string{"inproc://consensusd-1"}, ConsensusAddress: "consensusd-1", StoreAddress: "stored-1"}: true,
+	} {
+		if isCompact(m) != want {
+			t.Errorf("isCompact(%v) is %t", m, !want)
+		}
+	}
+}

@@ -219,7 +219,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		if all[i] != (answers{}) {
 			m.LastSeen = c.Collected
 		}
-		m.Compact = v.StoreAddress != "" && v.StoreAddress == v.ConsensusAddress
+		m.Compact = isCompact(v.Member)
 		if v.Log != 0 || m.LastSeen != 0 {
 			m.Daemons = daemons(m, all[i], commit)
 		}
