@@ -23,7 +23,8 @@ const (
 
 var errStalled = errors.New("an endpoint has stopped responding: check the cluster with quartet status")
 
-// connect returns a client for a workload. It adds the sandbox's root to every key.
+// connect returns a client for a workload, which adds the sandbox's root to every key. The client has completed one
+// request, so that the time to connect does not count as latency.
 func (s *sandbox) connect(ctx context.Context, endpoint string) (*clientv3.Client, error) {
 	config := s.config
 	config.Context = ctx
@@ -33,6 +34,10 @@ func (s *sandbox) connect(ctx context.Context, endpoint string) (*clientv3.Clien
 	client, err := clientv3.New(config)
 	if err != nil {
 		return nil, err
+	}
+	_, err = client.Get(ctx, s.root)
+	if err != nil {
+		return nil, errors.Join(err, client.Close())
 	}
 	client.KV = namespace.NewKV(client.KV, s.root)
 	client.Watcher = namespace.NewWatcher(client.Watcher, s.root)

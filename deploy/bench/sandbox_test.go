@@ -37,9 +37,22 @@ func TestSandbox(t *testing.T) {
 			t.Run("workloads", func(t *testing.T) { checkWorkloadsAreConfined(t, cfg, client) })
 			t.Run("concurrent runs", func(t *testing.T) { checkOneRunGetsThePrefix(t, cfg) })
 			t.Run("overlapping prefixes", func(t *testing.T) { checkOthersKeysSurvive(t, cfg, client) })
+			t.Run("connections", func(t *testing.T) { checkClientIsConnected(t, cfg) })
 			t.Run("child of a benchmark", func(t *testing.T) { checkChildReadsParentsKeys(t, cfg, client) })
 		})
 	}
+}
+
+// checkClientIsConnected expects a response to have arrived before a workload gets the client.
+func checkClientIsConnected(t *testing.T, cfg Config) {
+	s, err := openSandbox(t.Context(), cfg)
+	must(t, err)
+	client, err := s.connect(t.Context(), cfg.Endpoints[0])
+	must(t, err)
+	if s.responses.Load() == 0 {
+		t.Error("the first request of the workload would have to open the connection")
+	}
+	must(t, errors.Join(client.Close(), s.close(t.Context())))
 }
 
 func allKeys(t *testing.T, client *clientv3.Client) (keys []string, revision int64) {
