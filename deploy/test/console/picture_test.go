@@ -117,7 +117,7 @@ func (o *observed) grow() {
 	o.look("five-members")
 }
 
-// seeUpgrade draws the cluster as if one store were old and lagging, and as an old gateway describes it.
+// seeUpgrade draws the cluster as if one store were old and lagging, as if it had no quorum, and as an old gateway describes it.
 func (o *observed) seeUpgrade() {
 	o.open("#/none")
 	o.sees("#main", "does not exist")
@@ -132,6 +132,8 @@ func (o *observed) seeUpgrade() {
 	o.sees("#picture", `^Cluster Mixed releases: 0\.7\.0 or older, \S+ `)
 	o.sees(".member", `^m1 consensusd .*\d\.\d+\.\d\S* stored .* <i>behind 0\.7\.0 or older leased .* \d\.\d+\.\d\S*$`)
 	o.look("upgrade")
+	draw(`cluster.advice = 'restore the quorum'; cluster.gateways.forEach(g => { g.nats = 'nats:4222' })`)
+	o.sees("#nats .tile.warn", "^NATS unknown without a quorum$")
 	draw(`cluster.members.forEach(m => delete m.daemons)`)
 	o.sees(".members", "^m1 m2 m3 m4 m5$")
 }

@@ -69,13 +69,15 @@ function gatewayTile(g, name, { label, busiest }) {
 function traffic(cluster, gateways, sample) {
   const outage = cluster.outages.find(o => o.process === 'nats')
   const servers = outage?.name ?? gateways.find(g => g.nats)?.nats
+  // Without a quorum, which the advice implies, the overview has no outages.
+  const nats = cluster.advice ? tile('NATS', { trouble: 'unknown without a quorum' }) : tile('NATS', { down: Boolean(outage) }, el('p', 'carries the changes'))
   const arrow = (direction, ...label) => el(`div.arrow.${direction}`, el('div.label', label))
   return el('div.traffic',
     arrow('downward', el('b', rate(sample?.Writes)), ' writes'),
     arrow('downward', el('b', rate(sum(gateways.map(g => g.load?.store_reads ?? 0)))), ' reads reach the stores',
       el('p', `${rate(sum(gateways.map(g => g.load?.cache?.hits ?? 0)))} are served from the caches`)),
     arrow('upward', servers
-      ? el('div#nats', { title: visible(servers) }, tile('NATS', { down: Boolean(outage) }, el('p', 'carries the changes')), outage && el('p', 'The stores send the changes.'))
+      ? el('div#nats', { title: visible(servers) }, nats, outage && el('p', 'The stores send the changes.'))
       : 'changes, from the stores'))
 }
 
