@@ -24,7 +24,9 @@ var (
 	valueEnd  = regexp.MustCompile(`\s#.*|\r.*`)
 	secretEnd = regexp.MustCompile(`\s#+(\s.*|$)|\r.*`)
 	// valuePart matches an escape sequence (group 1), a text that Compose may drop (group 2), or another character.
-	valuePart = regexp.MustCompile(`(\\[abfnrtv]|\\0\d{0,3})|(\$\{[^}:]*\}|\$[A-Za-z_]\w*|[$\\])|.`)
+	valuePart = regexp.MustCompile(`(\\[abfnrtv]|\\0\d{0,3})|(\$\{\w*\}|\$[A-Za-z_]\w*|[$\\])|.`)
+	// dollarEscapes decodes Compose's two ways to write a dollar sign.
+	dollarEscapes = strings.NewReplacer("$$", "$", `\$`, "$")
 )
 
 // checkValues refuses each value that Compose has changed on its way from the file. Its messages have no values.
@@ -39,8 +41,8 @@ func (c *envCheck) checkValues() (err error) {
 			`and any comment on its own line; if the value has ${ or \\, set it in the shell instead`, name))
 		if name == "QUARTET_ROOT_PASSWORD" {
 			err = errors.Join(err, errors.New(`if this line has already enabled auth, root has the changed password, and correcting the line does not `+
-				`change it: run "docker compose config" first, which shows that password with each $ doubled, and put that password in single quotes; `+
-				`then follow "Change root's password" in deploy/docs/compose.md`))
+				`change it: run "docker compose config" first, which shows that password, but prints each $ as $$; `+
+				`write it in single quotes, with one $ for each $$; then follow "Change root's password" in deploy/docs/compose.md`))
 		}
 	}
 	return err
@@ -48,7 +50,7 @@ func (c *envCheck) checkValues() (err error) {
 
 // isAltered reports whether received differs from the value in line, and is a result that some version of Compose can
 // make of it. line is the text after "=". Any other difference is intended: the shell overrides the file, or the
-// value refers to a variable that is set or has a default.
+// value escapes a dollar sign, or refers to a variable that is set or has a default.
 func isAltered(line, received string, secret bool) bool {
 	line = strings.ToValidUTF8(line, "?") // a pattern must be valid UTF-8
 	received = strings.ToValidUTF8(received, "?")
@@ -68,7 +70,8 @@ func isAltered(line, received string, secret bool) bool {
 		written = inner + m[2]
 		results = expansions(inner)
 	}
-	return received != written && regexp.MustCompile("(?s)^(?:"+results+")$").MatchString(received)
+	return received != written && received != dollarEscapes.Replace(written) &&
+		regexp.MustCompile("(?s)^(?:"+results+")$").MatchString(received)
 }
 
 // expansions returns a pattern that matches value with any of its escapes decoded, and any of its variables unset.

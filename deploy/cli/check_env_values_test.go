@@ -34,7 +34,6 @@ func TestCheckEnvRefusesASecretThatComposeHasChanged(t *testing.T) {
 		{`'hunter${Zf}92'`, `hunter92`, true},
 		{`"hunter #$Zf92"`, `hunter #`, true},
 		{`hunter$${Zf}2`, `hunter$2`, true},
-		{`hunter$$2`, `hunter$2`, true},
 		{`"hunter\n2"`, "hunter\n2", true},
 		{`'hunter\\2'`, `hunter\2`, true},
 		{`"hunter"2`, `hunter`, true},
@@ -47,6 +46,9 @@ func TestCheckEnvRefusesASecretThatComposeHasChanged(t *testing.T) {
 
 		{`'hunter$Zf92 #\n'`, `hunter$Zf92 #\n`, false},
 		{`hunter$Zf92`, `hunter$Zf92`, false},
+		{`hunter$$2`, `hunter$2`, false},
+		{`"hunter\$x"`, `hunter$x`, false},
+		{`hunter${SUFFIX-}`, `hunter`, false},
 		{`hunter#2$`, `hunter#2$`, false},
 		{"hunter # note\r", `hunter`, false},
 		{` 'hunter' #note`, `hunter`, false},
