@@ -1,5 +1,7 @@
 # What apply.sh tells its user before a change, during a long wait, and at the end.
 
+login_advice="Set QUARTET_ROOT_PASSWORD to root's current password, so that this command can check the members."
+
 # protections reads variables, as in an environment or a Compose file, and prints the kinds that clients must match.
 protections() { sed -nE "/(=|: \"\"|: '')\$/d; s/^ *QUARTET_(GATEWAYD|MEMBER)_(CERT_FILE|TRUSTED_CA_FILE|ROOT_PASSWORD)[=:].*/\2/p" | sort -u; }
 protections_of() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$1" | protections; }
@@ -24,7 +26,11 @@ announce() {
 will_restart() { [[ $(running "$1") && $(changed "$1") ]]; }
 
 keep_waiting() { printf '%s\n' "Still waiting until $1:" '' "$(explain)" ''; }
-give_up() { fail "$(explain)" '' "Gave up waiting until $1. Remove the cause, and repeat the command."; }
+
+give_up() {
+  fail "$(explain)" '' "Gave up waiting until $1. Remove the cause, and repeat the command." \
+    "If several members need the new settings to recover, restart them together: ${program[*]} up --detach"
+}
 
 # explain prints the cluster's status, and the last log lines of each container that is in trouble.
 explain() {
@@ -38,18 +44,22 @@ explain() {
   done
 }
 
-# summarize TITLE SERVER SERVICE... says how to use a cluster. SERVER has its TLS settings, and the services have its ports.
+# summarize TITLE VERDICT SERVER SERVICE... says how to use a cluster. SERVER has its TLS settings, and the services have its ports.
 summarize() {
-  local green= plain= scheme=http protected addresses
-  [[ ! -t 1 || ${NO_COLOR-} ]] || { green=$'\e[32m'; plain=$'\e[0m'; }
-  protected=$(service_config "$2" | protections)
+  local color=33 scheme=http protected addresses
+  protected=$(service_config "$3" | protections)
   [[ $protected != *CERT_FILE* ]] || scheme=https
-  addresses=$(for service in "${@:3}"; do echo "$scheme://$(host_address "$service" 2379)"; done | paste -sd, -)
-  printf '\n%s\n' "$green$1 is healthy.$plain"
+  addresses=$(for service in "${@:4}"; do echo "$scheme://$(host_address "$service" 2379)"; done | paste -sd, -)
+  [[ $2 != healthy ]] || color=32
+  if [[ -t 1 && ! ${NO_COLOR-} ]]; then
+    printf '\n\e[%sm%s\e[0m\n' "$color" "$1 is $2."
+  else
+    printf '\n%s\n' "$1 is $2."
+  fi
   echo "  Endpoint  $addresses"
-  echo "  Console   $scheme://$(host_address "$3" 2378)"
+  echo "  Console   $scheme://$(host_address "$4" 2378)"
   if [[ $protected || ! -x bin/etcdctl ]]; then
-    echo "  Try       ${program[*]} exec $3 quartet status"
+    echo "  Try       ${program[*]} exec $4 quartet status"
   elif [[ $addresses == http://127.0.0.1:2379 ]]; then
     echo '  Try       bin/etcdctl put /hello world'
   else

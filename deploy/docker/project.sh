@@ -16,6 +16,9 @@ quietly() {
   output=$("$@" 2>&1) || fail "$output"
 }
 
+# run_once ARGUMENT... runs a temporary container. The filter drops Compose's progress, and its report of the exit status.
+run_once() { compose run --rm -T "$@" 2>&1 | sed -E '/^ *(Creating|Starting|Container|Network|Volume) /d; /^(ERROR: )?[0-9]+$/d'; }
+
 # service_config SERVICE prints the service's part of the configuration.
 service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
 
@@ -52,8 +55,11 @@ up() {
   started=$(containers "${@:2}")
 }
 
-# are_healthy ID... succeeds if the containers pass Docker's health check.
-are_healthy() { [[ $(docker inspect --format '{{.State.Health.Status}}' "$@" | sort -u) == healthy ]]; }
+# are_healthy ID... succeeds if the containers run, and pass Docker's health check.
+are_healthy() { [[ $(docker inspect --format '{{.State.Status}} {{.State.Health.Status}}' "$@" 2>&1 | sort -u) == 'running healthy' ]]; }
+
+# remove [ID...] stops and deletes containers.
+remove() { (($# == 0)) || quietly docker rm $(docker stop "$@"); }
 
 # has_fixed_port ID... succeeds if a second container of the same service could not publish its ports.
 has_fixed_port() { [[ $(docker inspect --format '{{range .HostConfig.PortBindings}}{{range .}}{{.HostPort}}{{end}}{{end}}' "$@") == *[1-9]* ]]; }

@@ -1,6 +1,9 @@
 package compose
 
 import (
+	"fmt"
+	"maps"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -33,7 +36,6 @@ func TestChanges(t *testing.T) {
 		{"QUARTET_CHECK_IGNORE", "NOTHING", nil},
 		{"QUARTET_GATEWAYS", "3", nil},
 		{"QUARTET_CONSOLE_WRITES", "true", []string{"gatewayd"}},
-		{"QUARTET_GATEWAYS", "2", []string{"gatewayd"}},
 		{"QUARTET_AUTO_COMPACTION_RETENTION", "1h", lessors},
 		{"QUARTET_ENGINE", "pebble", stores},
 		{"QUARTET_ENGINE_2", "badger", stores[1:2]},
@@ -46,8 +48,8 @@ func TestChanges(t *testing.T) {
 		}
 	}
 	finish()
-	c.watch("the engines of .env, and two gateways", func(v view) bool {
-		return len(v.Gateways) == 2 && v.member("m1").Engine+v.member("m2").Engine+v.member("m3").Engine == "pebblebadgerpebble"
+	c.watch("the engines of .env, and three gateways", func(v view) bool {
+		return len(v.Gateways) == 3 && v.member("m1").Engine+v.member("m2").Engine+v.member("m3").Engine == "pebblebadgerpebble"
 	})
 
 	c.compose("kill", "consensusd-1", "consensusd-2", "stored-3", "gatewayd")
@@ -79,6 +81,55 @@ func TestChangesThatPause(t *testing.T) {
 	out = c.shell("! make compose")
 	if !strings.Contains(out, "authentication failed") || strings.Contains(out, "cluster is healthy.") {
 		t.Errorf("with a wrong password, the command printed:\n%s", out)
+	}
+}
+
+// TestChangesBesideFaults runs the command on a cluster that already has a problem.
+func TestChangesBesideFaults(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.set("QUARTET_GATEWAYS", "3")
+	override := filepath.Join(c.root, "docker-compose.override.yml")
+	const quota = "services: {stored-1: &quota {environment: {QUARTET_STORED_QUOTA_BYTES: 1MiB}}, stored-2: *quota, stored-3: *quota}\n"
+	c.write(override, quota)
+	c.run("make", "compose")
+
+	gateways := strings.Fields(c.run("sh", "-c", `docker ps --format '{{.Names}}' --filter="name=$0.gatewayd" | sort`, c.name))
+	c.docker("kill", gateways[0])
+	c.set("QUARTET_GATEWAYS", "1")
+	c.run("make", "compose")
+	left := c.docker("ps", "--all", "--format={{.Names}}", "--filter=name="+c.name+".gatewayd")
+	if strings.TrimSpace(left) != gateways[1] {
+		t.Errorf("after the kill of the first of %s, scaling down has left %s", gateways, left)
+	}
+
+	before := c.instances()
+	refused := func(want string) {
+		out := c.run("sh", "-c", "! make compose")
+		if !strings.Contains(out, want) || !maps.EqualFunc(before, c.instances(), slices.Equal) {
+			t.Errorf("want a refusal with %q that changes nothing, got:\n%s", want, out)
+		}
+	}
+	c.write(override, quota+"networks: {daemons: {driver_opts: {com.docker.network.driver.mtu: '1400'}}}")
+	refused("etwork")
+	c.write(override, quota)
+
+	_, err := c.client(c.addr(balancerPort)).Put(c.ctx, "large", strings.Repeat("x", 950_000))
+	c.must(err)
+	c.watch("a nearly full quota", func(v view) bool { return strings.Contains(fmt.Sprint(v.Findings), "ticket") })
+	c.requireEnding("The cluster is degraded.")
+
+	c.run("sh", "-ec", "etcdctl user add root:by-hand; etcdctl user grant-role root root; etcdctl auth enable")
+	c.requireEnding("its status is unknown")
+	c.set("QUARTET_LOG_LEVEL", "warn")
+	refused("Set QUARTET_ROOT_PASSWORD")
+}
+
+func (c *composed) requireEnding(want string) {
+	c.t.Helper()
+	out := c.run("make", "compose")
+	if !strings.Contains(out, want) || !strings.Contains(out, "Endpoint") {
+		c.t.Errorf("want %q and the summary, got:\n%s", want, out)
 	}
 }
 

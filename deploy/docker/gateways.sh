@@ -1,0 +1,34 @@
+# The steps of apply.sh that leave as many current gateways as "replicas" says.
+
+update_gateways() {
+  if [[ ! $(changed "$gateway") ]]; then
+    scale_gateways
+  elif has_fixed_port $(outdated "$gateway"); then
+    up Restarting "$gateway"
+  else
+    replace_gateways
+  fi
+}
+
+# scale_gateways removes surplus gateways that do not serve before Compose chooses any, because Compose goes by their numbers.
+scale_gateways() {
+  local id
+  if (($(containers "$gateway" | wc -l) > replicas)); then
+    for id in $(containers "$gateway"); do are_healthy "$id" || remove "$id"; done
+  fi
+  (($(running "$gateway" | wc -l) != replicas)) || return 0
+  echo 'Scaling the gateways.'
+  quietly compose up --detach --no-deps --scale "$gateway=$replicas" "$gateway"
+}
+
+# replace_gateways lets the new gateways serve before the old ones stop.
+replace_gateways() {
+  local old
+  echo 'Replacing the gateways.'
+  remove $(outdated "$gateway" | grep -vxF "$(running "$gateway")") # "up" would start them with their old settings
+  old=$(outdated "$gateway")
+  quietly compose up --detach --no-deps --no-recreate --scale "$gateway=$(($(wc -w <<<"$old") + replicas))" "$gateway"
+  started=$(containers "$gateway" | grep -vxF "$old")
+  await 'the new gateways are healthy' are_healthy $started
+  remove $old
+}
