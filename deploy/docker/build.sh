@@ -26,7 +26,9 @@ install "$bin/quartet" "$context/image"
 install "$bin/etcdctl" "$context/image/bin"
 # The Dockerfile's later stages, with this directory in place of the first one.
 sed -n '/^FROM scratch/,$p' deploy/docker/Dockerfile | sed 's/--from=build //' >"$context/Dockerfile"
-# Attestations would give each build another ID, and so restart every container. Docker warns if it lacks buildx, although
-# these stages work with either builder, so its output is shown only after a failure.
-output=$(BUILDX_NO_DEFAULT_ATTESTATIONS=1 docker build ${2:+--target "$2"} --label "quartet.built-as=$image" --tag "$image" "$context" 2>&1) ||
+# A build without its cache would give the same content another ID, for which Compose would restart every container.
+content="${2-} $image $(cat deploy/docker/build.sh "$context"/{Dockerfile,image/{quartet,bin/etcdctl,ca-certificates.crt}} | cksum)"
+[ "$(docker image inspect --format '{{index .Config.Labels "quartet.content"}}' "$image" 2>&1)" != "$content" ] || exit 0
+# Docker warns if it lacks buildx, although these stages work with either builder. So only a failure shows its output.
+output=$(docker build ${2:+--target "$2"} --label "quartet.built-as=$image" --label "quartet.content=$content" --tag "$image" "$context" 2>&1) ||
   { echo "$output" >&2; exit 1; }

@@ -71,6 +71,12 @@ func TestUpNamesWhatIsMissing(t *testing.T) {
 const editNoCode = `echo '# edited' | tee -a README.md stored/README.md docker-compose.yml ./.env
 mkdir -p data stored/testdata; touch data/new stored/testdata/new`
 
+// withoutBuildCache stands in for a Docker whose build cache was pruned.
+const withoutBuildCache = `#!/bin/sh
+[ "$1" != build ] || set -- "$@" --no-cache
+exec "$DOCKER" "$@"
+`
+
 // TestMakeCompose repeats the command after each kind of change.
 func TestMakeCompose(t *testing.T) {
 	tier.Compose.Require(t)
@@ -84,7 +90,8 @@ func TestMakeCompose(t *testing.T) {
 	state := func() string { return c.compose("ps", "--all", "--quiet") + c.run("ls", "-i", "bin") } // a link changes the inode
 	before := state()
 	c.shell(editNoCode)
-	c.run("make", "compose")
+	c.write(filepath.Join(c.root, "uncached/docker"), withoutBuildCache)
+	c.run("sh", "-ec", `chmod +x uncached/docker; DOCKER=$(command -v docker) PATH=$PWD/uncached:$PATH make compose`)
 	after := state()
 	if after != before {
 		t.Errorf("the containers and programs changed from\n%sto\n%s", before, after)
