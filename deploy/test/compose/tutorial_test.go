@@ -26,8 +26,8 @@ const (
 var (
 	// tutorialStep matches a block of commands, a block of output, or the edit in the console.
 	tutorialStep = regexp.MustCompile("(?s)```(sh|text)\n(.*?)```|replace the value with `(\\w+)`")
-	// gatewayRow matches the request rate and the hit rate of a gateway in the status. A long name has a line of its own.
-	gatewayRow = regexp.MustCompile(`(?m)^.* m\d +([\d.]+) +\d+ +(\d+)% .*\n`)
+	// gatewayRow matches the request rate and the hit rate of a gateway in the status.
+	gatewayRow = regexp.MustCompile(`(?m)^.* m\d +([\d.]+) +\d+ +(\d+)%.*\n`)
 	workerLine = regexp.MustCompile(`(?m)^(alpha|beta): .*$`)
 )
 
