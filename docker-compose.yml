@@ -4,7 +4,7 @@
 #   make compose                    (starts the cluster, and later applies each change while it serves)
 #   bin/etcdctl put /hello world    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
 #
-# deploy/docs/compose.md describes the variables and the profiles. An application includes deploy/docker/include.yml instead,
+# docs/compose.md describes the variables and the profiles. An application includes deploy/docker/include.yml instead,
 # which "go test ./deploy/test/compose -update" generates from this file.
 
 x-daemon: &daemon
@@ -310,7 +310,7 @@ services:
     environment: *member-environment
     healthcheck: *ready
 
-  # Backs up the cluster continuously. deploy/docs/backup.md explains the commands.
+  # Backs up the cluster continuously. docs/backup.md explains the commands.
   backup:
     <<: *daemon
     profiles: [backup]

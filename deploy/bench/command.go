@@ -53,7 +53,7 @@ operation and their peak memory. CPU time and memory are read from /proc, which 
 	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")
 	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand(), countsCommand(), backupCommand(), migrateCommand())
 	for _, sub := range cmd.Commands() {
-		sub.Hidden = true // only developers need them; docs/contributing/benchmarks.md lists them
+		sub.Hidden = true // only developers need them; docs/internals/benchmarks.md lists them
 	}
 	return cmd
 }

@@ -4,7 +4,7 @@
 //
 // A program that registers a storage engine and then calls Main is a complete quartet with that engine.
 //
-// The tests of this package generate the pages flags.md and compatibility.md of deploy/docs/reference.
+// The tests of this package generate the pages flags.md and compatibility.md of docs/reference.
 package cli
 
 import (

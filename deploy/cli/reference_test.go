@@ -9,7 +9,7 @@ import (
 	"text/template"
 )
 
-var update = flag.Bool("update", false, "rewrite the generated pages in deploy/docs/reference")
+var update = flag.Bool("update", false, "rewrite the generated pages in docs/reference")
 
 const updateCommand = "go test ./deploy/cli -run Reference -update"
 
@@ -29,7 +29,7 @@ func checkPage(t *testing.T, name string, sections map[string]string) {
 	if err := tmpl.Option("missingkey=error").Execute(&want, sections); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join("..", "docs", "reference", name)
+	path := filepath.Join("..", "..", "docs", "reference", name)
 	if *update && !t.Failed() {
 		if err := os.WriteFile(path, []byte(want.String()), 0o644); err != nil {
 			t.Fatal(err)

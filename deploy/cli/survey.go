@@ -209,7 +209,7 @@ func (s survey) adapt(c *gatewaypb.Cluster) string {
 	}
 	if len(s) > 1 {
 		advice += ` None of the given endpoints has reported a quorum. If members are permanently gone, "Recover from a lost quorum" in ` +
-			"deploy/docs/troubleshooting.md says how to prove that."
+			"docs/troubleshooting.md says how to prove that."
 	}
 	return advice
 }
@@ -235,7 +235,7 @@ func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
 			Detail: fmt.Sprintf("serves a different history (cluster %s, history %v) than %s (cluster %s, history %v), which this report describes",
 				e.cluster.Id, historyOf(e.cluster), best.endpoint, best.cluster.Id, historyOf(best.cluster)),
 			Remedy: "check that all endpoints are meant to be one cluster; if so, keep all data directories, send all clients to one side, " +
-				`and follow "Two histories" in deploy/docs/troubleshooting.md`,
+				`and follow "Two histories" in docs/troubleshooting.md`,
 		}
 	case !quorum:
 		return nil

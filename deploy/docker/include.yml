@@ -266,7 +266,7 @@ services:
     depends_on: {quartet-check-members: {condition: service_completed_successfully}}
     environment: *member-environment
     healthcheck: *ready
-  # Backs up the cluster continuously. deploy/docs/backup.md explains the commands.
+  # Backs up the cluster continuously. docs/backup.md explains the commands.
   quartet-backup:
     <<: *daemon
     profiles: [quartet-backup]

@@ -68,7 +68,7 @@ type user struct {
 // newUser returns a user with an empty module cache. Go takes the other modules from the real cache where possible,
 // but does not write to it. The checksum database is off, so that the cached modules need no network.
 func newUser(t *testing.T, checkout string) user {
-	commands := regexp.MustCompile("(?s)```sh\n(export .*?)(go get .*?)```").FindSubmatch(read(t, "../docs/embedding.md"))
+	commands := regexp.MustCompile("(?s)```sh\n(export .*?)(go get .*?)```").FindSubmatch(read(t, "../../docs/embedding.md"))
 	if commands == nil {
 		t.Fatal("embedding.md has no commands that get Quartet")
 	}

@@ -180,7 +180,7 @@ func Decide(e *Evidence) Decision {
 			"and start the member with the longest log (quartet log inspect) once with --force-new-cluster (consensusd: quartet member recover)", survivor.Member.Name)
 	case survivor.Status != nil:
 		return wait("the peer %q has the cluster's data, but no leader responds. "+start+
-			`. If they are permanently gone, follow "Recover from a lost quorum" in deploy/docs/troubleshooting.md`, survivor.Member.Name)
+			`. If they are permanently gone, follow "Recover from a lost quorum" in docs/troubleshooting.md`, survivor.Member.Name)
 	case newest.Status != nil:
 		return wait("no leader responds, and no peer that responds has a complete copy of the data. " + start)
 	case foreign.Status != nil:

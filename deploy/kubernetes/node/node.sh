@@ -106,10 +106,10 @@ create_volumes() {
   } | sed '1i---' | kubectl create -f - >/dev/null
 }
 
-# follow PAGE TEXT runs the first code block of a page in deploy that contains the text.
+# follow PAGE TEXT runs the first code block of a page of the repository that contains the text.
 follow() {
   local block
-  block=$(awk -v RS='```[a-z]*\n' -v text="$2" 'NR % 2 == 0 && index($0, text) { print; exit }' "$repository/deploy/$1")
+  block=$(awk -v RS='```[a-z]*\n' -v text="$2" 'NR % 2 == 0 && index($0, text) { print; exit }' "$repository/$1")
   eval "${block:?no block of $1 contains $2}"
 }
 

@@ -1,5 +1,5 @@
 # The functions of the scenarios that install the chart. They use the release "quartet" in the namespace "quartet".
-page=kubernetes/README.md
+page=deploy/kubernetes/README.md
 chart=deploy/kubernetes/chart
 
 start_kubernetes quartet

@@ -38,7 +38,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the metrics reference")
 
 const (
-	referencePath = "../../docs/reference/metrics.md"
+	referencePath = "../../../docs/reference/metrics.md"
 	updateCommand = "go test ./deploy/monitoring/prometheus -run TestMetricsReference -update"
 )
 

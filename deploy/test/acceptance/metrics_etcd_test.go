@@ -27,7 +27,7 @@ import (
 
 // listedAsAbsent reports whether the compatibility page lists a metric of etcd as absent.
 func listedAsAbsent(t *testing.T, name string) bool {
-	page, err := os.ReadFile("../../docs/reference/compatibility.md")
+	page, err := os.ReadFile("../../../docs/reference/compatibility.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,7 +74,7 @@ func (f *fixture) checkRecoveryFromVersions(server objectstest.Gateway, revision
 	}
 	f.checkRefused()
 
-	page, err := os.ReadFile("../../docs/backup-s3.md")
+	page, err := os.ReadFile("../../../docs/backup-s3.md")
 	f.must(err)
 	prelude := fmt.Sprintf(`cd %q; file=%q; export AWS_EC2_METADATA_DISABLED=true
 		aws() { command aws --region us-east-1 --endpoint-url %q "$@"; }`, f.t.TempDir(), overwritten, server.Client.EndpointURL())

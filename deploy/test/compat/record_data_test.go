@@ -99,8 +99,7 @@ func skipUnsupported(t *testing.T, f fixture, program, source string) {
 		t.Skip("the program cannot encrypt backups")
 	}
 	if f.dictionary() {
-		docs, _ := os.ReadFile(filepath.Join(source, "deploy", "docs", "storage.md")) // an early commit may lack the page
-		if !strings.Contains(string(docs), "dictionary") {
+		if _, err := os.Stat(filepath.Join(source, "stored", "internal", "segment", "dictionary.go")); err != nil {
 			t.Skip("the program does not compress with dictionaries")
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-const guidePage = "deploy/docs/compose.md"
+const guidePage = "docs/compose.md"
 
 var fenced = regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```")
 

@@ -41,7 +41,7 @@ func TestTutorial(t *testing.T) {
 	c.compose("up", "--no-start", "--no-deps", "stored-1")
 	names := c.renameProject("quartet-tutorial", "quartet:tutorial")
 	c.env = append(c.env, "QUARTET_ENDPOINTS="+c.addr(balancerPort))
-	page := c.read("deploy/docs/tutorial.md")
+	page := c.read("docs/tutorial.md")
 	term := c.openTerminal()
 	var began int // where the output of the last step begins
 	for _, step := range tutorialStep.FindAllStringSubmatch(page, -1) {

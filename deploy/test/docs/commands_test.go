@@ -34,12 +34,10 @@ type block struct {
 	walked     bool
 }
 
-// readBlocks returns the command blocks of the README, the guides and the pages for contributors.
+// readBlocks returns the command blocks of the README, the manual and the chart's guide.
 func readBlocks(t *testing.T) (all []*block) {
 	t.Helper()
-	pages := slices.DeleteFunc(findFiles(t, repository+"/deploy/docs", ".md"), func(path string) bool {
-		return filepath.Base(filepath.Dir(path)) == "reference"
-	})
+	pages := findFiles(t, repository+"/docs", ".md")
 	for _, path := range append(pages, repository+"/README.md", repository+"/deploy/kubernetes/README.md") {
 		for _, m := range fence.FindAllStringSubmatch(readText(t, path), -1) {
 			indent, language, text := m[1], m[2], m[3]

@@ -100,7 +100,7 @@ func TestNamedTestsExist(t *testing.T) {
 }
 
 func TestNamedScenariosExist(t *testing.T) {
-	pages := readText(t, "../../docs/contributing/testing.md") + readText(t, "../../docs/reference/etcd-bugs.md")
+	pages := readText(t, "../../../docs/internals/testing.md") + readText(t, "../../../docs/reference/etcd-bugs.md")
 	for _, m := range regexp.MustCompile("`([a-z_]+\\.txt)`").FindAllStringSubmatch(pages, -1) {
 		found, err := filepath.Glob(repository + "/*/internal/*/testdata/scenarios/" + m[1])
 		if err != nil || len(found) == 0 {
@@ -110,7 +110,7 @@ func TestNamedScenariosExist(t *testing.T) {
 }
 
 func TestEveryAlertIsDocumented(t *testing.T) {
-	page := readText(t, repository+"/deploy/docs/monitoring.md")
+	page := readText(t, repository+"/docs/monitoring.md")
 	alerts := alert.FindAllStringSubmatch(readText(t, repository+"/deploy/monitoring/prometheus/alerts.yml"), -1)
 	if rows := strings.Count(page, "\n| `Quartet"); rows != len(alerts) {
 		t.Errorf("monitoring.md describes %d alerts, and alerts.yml defines %d", rows, len(alerts))

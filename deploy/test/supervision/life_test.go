@@ -276,7 +276,7 @@ func (c *growing) await(stage string, m *joiner, columns, want []string) {
 
 // readStages returns the rows of the manual's first table by their first cell. A cell "a (etcd: b)" depends on the program.
 func readStages(t *testing.T, etcd bool) map[string][]string {
-	_, table, _ := strings.Cut(read(t, "../../docs/reference/member-checks.md"), "\n\n|")
+	_, table, _ := strings.Cut(read(t, "../../../docs/reference/member-checks.md"), "\n\n|")
 	table, _, _ = strings.Cut(strings.ReplaceAll(table, "`", ""), "\n\n")
 	rows := map[string][]string{}
 	for line := range strings.Lines(table) {

@@ -87,7 +87,7 @@ func TestEverySecretSettingHasARow(t *testing.T) {
 	}
 	covered := strings.Fields(noSecrets + " " + strings.ReplaceAll(strings.Join(rows, " "), "=", " "))
 	// The tests of the package cli keep these pages complete.
-	reference := read(t, "../../docs/reference/flags.md") + read(t, "../../docs/reference/compatibility.md")
+	reference := read(t, "../../../docs/reference/flags.md") + read(t, "../../../docs/reference/compatibility.md")
 	suspicious := regexp.MustCompile(`(?i)pass|secret|token|credential|identity|key\b|(user|urls?|endpoints?|proxy|nats)$`)
 	for _, match := range regexp.MustCompile("`(--[a-z0-9-]+)`|\\$([A-Z_]+)").FindAllStringSubmatch(reference, -1) {
 		name := match[1] + match[2]

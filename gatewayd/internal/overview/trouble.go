@@ -19,7 +19,7 @@ const (
 	remedyWait    = "wait until it has finished; keep the member running, and stop no other member"
 	remedyReason  = "keep the member's data directory; it continues by itself when the named cause is removed"
 	remedyHistory = "keep all data directories, because each side may have writes that the other lacks; " +
-		`send all clients to one side, and follow "Two histories" in deploy/docs/troubleshooting.md`
+		`send all clients to one side, and follow "Two histories" in docs/troubleshooting.md`
 )
 
 // trouble returns the worst problem of a member that has started, and its remedy. It names each daemon that does not
