@@ -23,7 +23,7 @@ var (
 	errFinishedStale = errors.New("the cut-over was aborted while the store was being finished")
 )
 
-// cutOver finishes the store and creates the log, both in WorkDir. The caller has seen the alarm.
+// cutOver finishes the store and creates the log, both in the work directory. The caller has seen the alarm.
 func (m *migration) cutOver(ctx context.Context, alarm freezeAlarm) (Result, error) {
 	state, err := m.source.state(ctx)
 	if err != nil {

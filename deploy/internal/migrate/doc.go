@@ -12,8 +12,8 @@
 // # Invariants
 //
 //  1. A migration writes nothing to the source, except for the alarm.
-//  2. Run builds everything in the subdirectory WorkDir, and deletes only what a migration has built. A member does
-//     not start in a directory that contains WorkDir.
+//  2. Run builds everything in a work directory inside the data directory (install.Migration), and deletes only what a
+//     migration has built. A member does not start in a directory that contains this work directory.
 //  3. Run publishes a store only if the source was frozen in the same state before and after the store was finished.
 //  4. The new cluster's ID depends on the store's revision and digest. Members with different data therefore
 //     reject each other, for example those of two different cut-overs.

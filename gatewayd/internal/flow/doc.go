@@ -87,6 +87,8 @@
 //
 //	the client, which reads the response      gRPC, net/http              none; 5 s without progress while memory is short
 //
-// A gateway that reaches no quorum for an election timeout refuses writes and linearizable reads without a wait. When a
-// gateway stops, it ends streams, locks and the waits for admission and room at once. Other calls get 1 s.
+// Without a quorum, writes and linearizable reads wait for a leader until the request timeout, as in etcd. A gateway that
+// reaches no majority of the voters refuses those of clientv3 earlier, after at most 6 s (see rpc.Quorum), so that the client
+// tries another endpoint. When a gateway stops, it ends streams, locks and the waits for admission and room at once. Other
+// calls get 1 s.
 package flow

@@ -165,8 +165,8 @@ func (h *Hub) newCohort(members []*watcher, from, to int64) *cohort {
 	return c
 }
 
-// catchUpInline brings a new watcher up to current from the ring, if that is a
-// short way; else it waits for a reader.
+// maybeCatchUpInline gives a new watcher its backlog from the ring, if the ring has all of it in at most inlineEntriesMax
+// entries. Otherwise the watcher stays unsynced, and waits for a reader.
 func (h *Hub) maybeCatchUpInline(w *watcher) {
 	if entries, ok := h.ring.from(w.next, h.current); ok && len(entries) <= inlineEntriesMax {
 		h.joinSynced(h.newCohort([]*watcher{w}, w.next, w.next-1))
