@@ -110,14 +110,14 @@ func TestNamedScenariosExist(t *testing.T) {
 }
 
 func TestEveryAlertIsDocumented(t *testing.T) {
-	page := readText(t, repository+"/docs/monitoring.md")
+	page := readText(t, repository+"/docs/reference/alerts.md")
 	alerts := alert.FindAllStringSubmatch(readText(t, repository+"/deploy/monitoring/prometheus/alerts.yml"), -1)
 	if rows := strings.Count(page, "\n| `Quartet"); rows != len(alerts) {
-		t.Errorf("monitoring.md describes %d alerts, and alerts.yml defines %d", rows, len(alerts))
+		t.Errorf("alerts.md describes %d alerts, and alerts.yml defines %d", rows, len(alerts))
 	}
 	for _, m := range alerts {
 		if !strings.Contains(page, "\n| `"+m[1]+"` |") {
-			t.Errorf("monitoring.md does not describe %s", m[1])
+			t.Errorf("alerts.md does not describe %s", m[1])
 		}
 	}
 }
