@@ -4,8 +4,8 @@
 #   make compose                    (starts the cluster, and later applies each change while it serves)
 #   bin/etcdctl put /hello world    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
 #
-# docs/compose.md describes the variables and the profiles. An application includes deploy/docker/include.yml instead,
-# which "go test ./deploy/test/compose -update" generates from this file.
+# docs/compose.md is the guide, and docs/reference/compose.md describes the variables and the profiles. An application
+# includes deploy/docker/include.yml instead, which "go test ./deploy/test/compose -update" generates from this file.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}

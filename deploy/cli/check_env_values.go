@@ -42,7 +42,7 @@ func (c *envCheck) checkValues() (err error) {
 		if name == "QUARTET_ROOT_PASSWORD" {
 			err = errors.Join(err, errors.New(`if this line has already enabled auth, root has the changed password, and correcting the line does not `+
 				`change it: run "docker compose config" first, which shows that password, but prints each $ as $$; `+
-				`write it in single quotes, with one $ for each $$; then follow "Change root's password" in docs/compose.md`))
+				`write it in single quotes, with one $ for each $$; then follow "Change root's password" in docs/compose-secure.md`))
 		}
 	}
 	return err

@@ -15,7 +15,11 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-const guidePage = "docs/compose.md"
+// guidePages are the two guides and their reference. The tests call them "the guide".
+var guidePages = []string{"docs/compose.md", "docs/compose-secure.md", "docs/reference/compose.md"}
+
+// headingMark matches the start of a section or of a subsection.
+var headingMark = regexp.MustCompile(`(?m)^###? `)
 
 var fenced = regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```")
 
@@ -107,15 +111,43 @@ func TestImageForEtcd(t *testing.T) {
 	}
 }
 
-// blocks returns the code blocks of a section of the guide.
-func (c *composed) blocks(heading string) (all []string) {
-	_, section, _ := strings.Cut(c.read(guidePage), "\n## "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	for _, m := range fenced.FindAllStringSubmatch(section, -1) {
-		all = append(all, m[1])
+// guideSection is the part of a page between one heading and the next, of either level.
+type guideSection struct {
+	heading, text string
+	blocks        []string
+}
+
+// sections returns the sections of all guidePages, in order.
+func (c *composed) sections() (all []guideSection) {
+	for _, page := range guidePages {
+		for _, part := range headingMark.Split(c.read(page), -1)[1:] {
+			var s guideSection
+			s.heading, s.text, _ = strings.Cut(part, "\n")
+			for _, m := range fenced.FindAllStringSubmatch(s.text, -1) {
+				s.blocks = append(s.blocks, m[1])
+			}
+			all = append(all, s)
+		}
 	}
+	return all
+}
+
+// findSection returns the only section with that heading.
+func (c *composed) findSection(heading string) guideSection {
+	c.t.Helper()
+	found := slices.DeleteFunc(c.sections(), func(s guideSection) bool { return s.heading != heading })
+	if len(found) != 1 {
+		c.t.Fatalf("%s have %d sections with the heading %q, want one", guidePages, len(found), heading)
+	}
+	return found[0]
+}
+
+// blocks returns the code blocks of a section, without those of its subsections.
+func (c *composed) blocks(heading string) []string {
+	c.t.Helper()
+	all := c.findSection(heading).blocks
 	if len(all) == 0 {
-		c.t.Fatalf("%s has no block under %q", guidePage, heading)
+		c.t.Fatalf("the section %q has no block", heading)
 	}
 	return all
 }

@@ -28,15 +28,42 @@ type reader struct {
 	names *strings.Replacer
 }
 
-// TestGuideInOrder types the guide's blocks from top to bottom. It changes only the names, ports and paths that are
-// shared on a host. Between the blocks, it does what the text asks for.
+// detours lists the sections that a reader types out of the pages' order, because they need the cluster in a certain state.
+// Each section follows the one that is named second.
+var detours = [][2]string{
+	{"Run two clusters", "Check the settings"},
+	{"Use your own engine", "Swap an engine"},
+	{"Reset a lost root password", "Change root's password"},
+	{"Stop", "Profiles"},
+}
+
+// TestGuideInOrder types the guide's blocks from top to bottom, except for the detours. It changes only the names, ports and
+// paths that are shared on a host. Between the blocks, it does what the text asks for.
 func TestGuideInOrder(t *testing.T) {
 	tier.Compose.Require(t)
 	r := newReader(t)
-	for _, heading := range regexp.MustCompile(`(?m)^## (.*)$`).FindAllStringSubmatch(r.read(guidePage), -1) {
-		t.Log(heading[1])
-		r.section(heading[1])
+	for _, heading := range r.readingOrder() {
+		t.Log(heading)
+		r.section(heading)
 	}
+}
+
+// readingOrder returns the headings of all sections that have blocks.
+func (c *composed) readingOrder() (headings []string) {
+	for _, s := range c.sections() {
+		if len(s.blocks) > 0 {
+			headings = append(headings, s.heading)
+		}
+	}
+	for _, detour := range detours {
+		moved, previous := detour[0], detour[1]
+		if !slices.Contains(headings, moved) || !slices.Contains(headings, previous) {
+			c.t.Fatalf("the guide has no blocks under one of %q", detour)
+		}
+		headings = slices.DeleteFunc(headings, func(heading string) bool { return heading == moved })
+		headings = slices.Insert(headings, slices.Index(headings, previous)+1, moved)
+	}
+	return headings
 }
 
 func newReader(t *testing.T) *reader {
@@ -62,7 +89,7 @@ func (r *reader) enter(blocks ...string) {
 
 func (r *reader) section(heading string) {
 	switch heading {
-	case "Add Quartet to your application", "Replace etcd's image", "Variables": // see TestApplication and TestImageForEtcd
+	case "Add Quartet to your application", "Replace etcd's image", "Replace Bitnami's image": // see TestApplication and TestImageForEtcd
 	case "Run two clusters":
 		r.runSecondCluster(r.blocks(heading)[0])
 	case "Use your own engine", "Kill the leader", "Wipe a member":
@@ -84,9 +111,9 @@ func (r *reader) section(heading string) {
 	case "Restore after the loss of all volumes":
 		r.putAndBackUp("/survives")
 		r.enter(r.blocks(heading)[0], r.blocks("Stop")[1], r.blocks(heading)[1], r.blocks("Restore")[0], "etcdctl get /survives | grep saved")
-	case "Set any other flag":
+	case "Encrypt the backup, or set any other flag":
 		r.enter(r.blocks(heading)[0], fmt.Sprintf("etcdctl endpoint status -w json | grep %d", int64(8<<30)))
-		r.restoreEncrypted()
+		r.restoreEncrypted(heading)
 	case "End the backup":
 		r.enter("sed -i /COMPOSE_PROFILES/d .env; sed -i /QUARTET_BACKUP_/d .env", r.blocks(heading)[0])
 	default:
@@ -101,9 +128,10 @@ func (r *reader) putAndBackUp(key string) {
 		`until docker compose exec -T backup quartet backup list --from /data/backups -w json | grep -qw "lastRevision.:$revision"; do sleep 1; done`)
 }
 
-func (r *reader) restoreEncrypted() {
+// restoreEncrypted restores with the flag that the text under the heading names.
+func (r *reader) restoreEncrypted(heading string) {
 	r.putAndBackUp("/encrypted")
-	key := regexp.MustCompile("--identity-file[^`]*").FindString(r.read(guidePage))
+	key := regexp.MustCompile("--identity-file[^`]*").FindString(r.findSection(heading).text)
 	r.enter("docker compose stop", "docker compose run --rm -T quartet-restore backup restore --from /data/backups 2>&1 | grep -e --identity-file")
 	r.enter(strings.Replace(r.blocks("Restore")[0], "/data/backups", "/data/backups "+key, 1), "etcdctl get /encrypted | grep saved")
 }

@@ -143,14 +143,14 @@ func (c *composed) backUpToBucket() {
 // changePassword ends with the password of the section "Enable auth".
 func (c *composed) changePassword() {
 	c.follow(c.blocks("Enable auth")[0])
-	blocks := c.blocks("Change root's password")
-	c.follow(blocks[0])
+	change := c.blocks("Change root's password")[0]
+	c.follow(change)
 	c.waitHealthy("backup")
 	c.shell("etcdctl --user root:new-secret get /hello")
 
-	_, rest, _ := strings.Cut(blocks[0], "\n")
+	_, rest, _ := strings.Cut(change, "\n")
 	c.t.Cleanup(func() { _ = exec.Command("docker", "rm", "--force", c.name+"_rescue").Run() })
-	c.follow(strings.ReplaceAll(blocks[1]+rest, "new-secret", "change-me"))
+	c.follow(strings.ReplaceAll(c.blocks("Reset a lost root password")[0]+rest, "new-secret", "change-me"))
 	c.waitHealthy("backup")
 	c.shell("etcdctl --user root:change-me get /hello")
 }

@@ -28,6 +28,6 @@ func (s *Server) backupFindings() []*gatewaypb.Finding {
 	}
 	f.Severity = "ticket"
 	f.Remedy = "Start the backup, or read its log. With Compose's include, set COMPOSE_PROFILES=quartet-backup in the application's .env. " +
-		"To run without a backup, delete " + s.BackupFile + `; for Compose, see "End the backup" in docs/compose.md.`
+		"To run without a backup, delete " + s.BackupFile + `; for Compose, see "End the backup" in docs/compose-secure.md.`
 	return []*gatewaypb.Finding{f}
 }
