@@ -58,11 +58,11 @@ holds kept yes
 green
 over
 
-{{troubleshooting: store verify}}
-{{troubleshooting: store rebuild}}
-{{troubleshooting: store snapshot}}
-{{troubleshooting: store salvage}}
-{{troubleshooting: log repair}}
+{{recovery: store verify}}
+{{recovery: store rebuild}}
+{{recovery: store snapshot}}
+{{recovery: store salvage}}
+{{recovery: log repair}}
 {{engines: store convert}}
 start 2
 ready
