@@ -47,7 +47,7 @@ type Store interface {
 var ErrNoDirectory = errors.New("directory does not exist")
 
 // Open returns the store at a location, which is a path, file:///path or s3://bucket/prefix. Open creates nothing and
-// does not contact the server. docs/backup-s3.md describes the query parameters of an S3 URL.
+// does not contact the server. docs/reference/backup.md describes the query parameters of an S3 URL.
 //
 // Errors never quote a URL, because a URL that is refused may contain a secret.
 func Open(location string) (Store, error) {

@@ -121,3 +121,13 @@ func TestEveryAlertIsDocumented(t *testing.T) {
 		}
 	}
 }
+
+func TestIndexListsEveryPage(t *testing.T) {
+	const manual = repository + "/docs/"
+	index := readText(t, manual+"README.md")
+	for _, page := range findFiles(t, manual, ".md") {
+		if name := strings.TrimPrefix(page, manual); name != "README.md" && !strings.Contains(index, "]("+name+")") {
+			t.Errorf("docs/README.md does not list %s", name)
+		}
+	}
+}
