@@ -199,7 +199,8 @@ func recoverCommand() *cobra.Command {
 		Use:   "recover",
 		Short: "Create a single-member cluster from a stopped member after a permanent loss of quorum",
 		Long: `Turns a stopped member into a single-member cluster. Use it when a majority of the members is
-permanently lost. Choose the member with the longest Raft log; "quartet log inspect" shows the length.
+permanently lost. Choose the member whose Raft log has the highest last term, and among those the
+highest last index; "quartet log inspect" shows both.
 The command refuses a member whose log or store is incomplete. With separate daemons, set --store-dir.
 
 WARNING: acknowledged writes that this member had not received are lost. If the other members are only

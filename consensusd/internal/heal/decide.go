@@ -177,7 +177,8 @@ func Decide(e *Evidence) Decision {
 	case survivor.Status != nil && e.quorumLacksLogs(survivor.Status):
 		return wait("the peer %q has the cluster's data, but no leader responds, and too many voters have no usable Raft log. "+
 			start+". "+NoQuorumProof+", stop all members, copy their directories, "+
-			"and start the member with the longest log (quartet log inspect) once with --force-new-cluster (consensusd: quartet member recover)", survivor.Member.Name)
+			"choose the member whose log has the highest last term, and then the highest last index (quartet log inspect), "+
+			"and start it once with --force-new-cluster (consensusd: quartet member recover)", survivor.Member.Name)
 	case survivor.Status != nil:
 		return wait("the peer %q has the cluster's data, but no leader responds. "+start+
 			`. If they are permanently gone, follow "Recover from a lost quorum" in docs/troubleshooting.md`, survivor.Member.Name)
