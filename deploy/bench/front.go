@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,16 +55,31 @@ func (t *trial) addFront(ctx context.Context, gatewayFlags ...string) (front, er
 		"grpc-proxy", "start", "--endpoints", strings.Join(t.cluster.Endpoints(), ","), "--listen-addr", f.endpoint, "--data-dir", f.process,
 	}
 	if t.cluster.Kind().Quartet() {
-		var peers []string
-		for _, m := range t.cluster.Members() {
-			peers = append(peers, m.Peer)
-		}
-		args = append([]string{"gatewayd", "--consensus", strings.Join(peers, ","), "--client-listen", f.endpoint}, gatewayFlags...)
+		args = slices.Concat([]string{"gatewayd", "--client-listen", f.endpoint}, t.backendFlags(), gatewayFlags)
 	}
 	if err := t.cluster.Add(f.process, args...); err != nil {
 		return front{}, err
 	}
 	return f, t.waitFront(ctx, f)
+}
+
+// backendFlags returns the flags that connect a new gateway to the members, and in a split cluster to NATS.
+func (t *trial) backendFlags() (flags []string) {
+	var peers []string
+	for _, m := range t.cluster.Members() {
+		if m.Peer != "" {
+			peers = append(peers, m.Peer)
+		}
+	}
+	for _, p := range t.cluster.Processes() {
+		switch {
+		case strings.HasPrefix(p.Name, "consensusd-"):
+			peers = append(peers, p.Address)
+		case p.Name == "nats":
+			flags = append(flags, "--nats", "nats://"+p.Address)
+		}
+	}
+	return append(flags, "--consensus", strings.Join(peers, ","))
 }
 
 // waitFront waits until a front serves a linearizable read.

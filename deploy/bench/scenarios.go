@@ -87,8 +87,8 @@ var manyClients = Config{Conns: 100, Clients: 1000}
 
 var scenarios = []scenario{
 	{name: "kubernetes", mutualTLS: true, run: randomObjects.runKubernetes, figures: kubernetesFigures("random 8 KiB")},
-	{name: "pods", mutualTLS: true, run: generatedPods.runKubernetes, figures: kubernetesFigures("pods")},
-	{name: "nodes", run: runNodesScenario, figures: nodesFigures},
+	{name: "pods", split: true, mutualTLS: true, run: generatedPods.runKubernetes, figures: kubernetesFigures("pods")},
+	{name: "nodes", split: true, run: runNodesScenario, figures: nodesFigures},
 	{name: "size", large: true, run: runSizeScenario, figures: sizeFigures},
 	{name: "engine", large: true, run: runEngineScenario, figures: engineFigures},
 	{name: "put", split: true, run: runPutScenario, figures: []score{
@@ -114,7 +114,7 @@ var scenarios = []scenario{
 	{name: "get", run: runGetScenario, figures: []score{
 		{workload: "linearizable get, 1000 clients", measure: "CPU, µs per get"},
 	}},
-	{name: "light", run: runLightScenario, figures: []score{
+	{name: "light", split: true, run: runLightScenario, figures: []score{
 		{workload: "idle", measure: "CPU, ms per second"},
 		{workload: "put, one client", measure: "p50, ms"},
 		{workload: "linearizable get, one client", measure: "p50, ms"},
@@ -126,7 +126,7 @@ var scenarios = []scenario{
 	{name: "serial", profiled: true, run: runSerialScenario, figures: serialFigures},
 	{name: "fanout", proxy: true, run: runFanOutScenario, figures: fanOutFigures},
 	{name: "fleet", proxy: true, run: runFleetScenario, figures: fleetFigures},
-	{name: "capacity", proxy: true, fronts: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
+	{name: "capacity", split: true, proxy: true, fronts: true, cgroups: true, run: runCapacityScenario, figures: capacityFigures()},
 	{name: "hotkeys", proxy: true, fronts: true, run: runHotKeysScenario, figures: hotKeysFigures()},
 	{name: "uncached-pages", split: true, separate: true, run: runUncachedPagesScenario, figures: uncachedPagesFigures},
 	{name: "uncached-gets", split: true, separate: true, run: runUncachedGetsScenario, figures: uncachedGetsFigures},

@@ -88,7 +88,7 @@ empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
 the better of etcd 3.7 and 3.4. In the rows marked ‡, it is to the column "member". With the default
-flags the run takes about two hours.`,
+flags the run takes two to three hours.`,
 		Example: "  quartet bench scorecard --previous-binary old/quartet\n" +
 			"  quartet bench scorecard --scenarios put --targets compact,etcd37",
 		Args: cobra.NoArgs,

@@ -103,6 +103,25 @@ func TestEveryScenarioRuns(t *testing.T) {
 	}
 }
 
+// TestHeadlineScenariosRunWithSeparateDaemons covers the scenarios from which the README takes its figures for the split mode.
+func TestHeadlineScenariosRunWithSeparateDaemons(t *testing.T) {
+	tier.Long.Require(t)
+	names := []string{"pods", "nodes", "put", "light"}
+	if os.Geteuid() == 0 {
+		names = append(names, "capacity")
+	}
+	for _, name := range names {
+		c := defaultScorecard()
+		c.targets, c.Members, c.rounds, c.duration = "split", 1, 1, time.Second
+		c.scenarios, c.objects, c.nodes = []string{name}, 1200, 1200
+		lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
+		must(t, err)
+		if !slices.ContainsFunc(lines, func(l scoreLine) bool { return l.mode == harness.Split && l.values[presentColumn] > 0 }) {
+			t.Errorf("%s has no figure for separate daemons: %v", name, lines)
+		}
+	}
+}
+
 func TestScalingTheGatewaysSpreadsWatchersAndCancelsNone(t *testing.T) {
 	tier.Long.Require(t)
 	c := defaultScorecard()
