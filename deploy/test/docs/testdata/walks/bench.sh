@@ -4,12 +4,11 @@ ready
 test -z "$(etcdctl get "" --prefix --keys-only)"
 over
 # The measurements of the docs in short form: of two flags the later one counts.
-mkdir -p docs
 short="--targets compact --members 1 --rounds 1 --total 20 --conns 2 --clients 2 --keys 20 --watchers 2"
 {{benchmarks: --svg}} $short | grep '^| txn'
-grep -q '<svg' docs/figures.svg
+grep -q '<svg' figures.svg
 {{performance: cmd/quartet bench scorecard}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
-{{benchmarks: --scenarios engine}} --load-keys 100 --duration 200ms | grep "restart after a kill"
+{{engines: --scenarios engine}} --load-keys 100 --duration 200ms | grep "restart after a kill"
 quartet bench growth --targets compact --of keys --sizes 1000 --last 200ms --svg growth.svg | grep '^| keys'
 grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
@@ -23,5 +22,5 @@ quartet() { command quartet "$@" --help >/dev/null; }
 {{benchmarks: --scenarios serial}}
 {{benchmarks: bench leases}}
 {{benchmarks: --scenarios load,get}}
-{{benchmarks: --scenarios hotkeys}}
+{{benchmarks: --scenarios size}}
 {{benchmarks: --scenarios elasticity}}
