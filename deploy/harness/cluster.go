@@ -57,6 +57,7 @@ type Options struct {
 	// Args must name the members' certificates.
 	TLS *tls.Config
 	// MutualTLS generates a certificate for the loopback address, and sets TLS and Args so that clients and peers need it.
+	// It has no effect on the kinds Up and Split, because "quartet up" serves its clients only without TLS.
 	MutualTLS bool
 	// PeerRoundTrip delays all traffic to the peer ports of the initial members of compact and etcd.
 	PeerRoundTrip time.Duration
