@@ -125,7 +125,9 @@ func (h *historian) yields(at int64) bool {
 	return cap(h.server.scans) == 1 && now > h.began && now-at > historyFarMin && at-h.request.From > historyGainMin*(now-h.began)
 }
 
-// chunk reads from one revision up to another. It ends early when the chunk is full or historyChunkTime has passed.
+// chunk returns the next events between two revisions. It stops before the last revision if the chunk is full or
+// historyChunkTime has passed. It first looks for the next row, which shows whether the chunk's last revision is
+// complete. An incomplete revision makes the gateway split a watcher's backlog.
 func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	s := h.server
 	if err := s.admit(h.ctx); err != nil {
@@ -137,14 +139,17 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 	bytes, sliced, began := 0, h.yields(from), time.Now()
 	deadline, revision := began.Add(historyChunkTime), from
 	for scanned := 0; ; scanned++ {
-		for paused := h.record == nil; paused; {
+		for h.record == nil {
+			found, paused := h.rows.NextWithin(historyRecordsMax)
+			if found {
+				break
+			}
+			if !paused {
+				return c, h.rows.Err()
+			}
 			if time.Now().After(deadline) {
 				c.Through = revision - 1 // a further part of this revision may follow
 				return c, nil
-			}
-			var found bool
-			if found, paused = h.rows.NextWithin(historyRecordsMax); !found && !paused {
-				return c, h.rows.Err()
 			}
 		}
 		r := h.rows.Row()
@@ -158,7 +163,7 @@ func (h *historian) chunk(from, to int64) (*storepb.HistoryChunk, error) {
 		revision = int64(row.Number(r.Key))
 		full := bytes >= ChunkBytesDefault || len(c.Revisions) >= historyRevisionsMax || scanned >= historyScanMax ||
 			sliced && scanned > 0 && time.Since(began) >= historySlice
-		if full && !row.IsHistoryPart(r.Key) {
+		if full && !row.IsHistoryPart(r.Key) || scanned > 0 && time.Now().After(deadline) {
 			c.Through = revision - 1
 			return c, nil
 		}

@@ -221,6 +221,28 @@ func TestSlowHistoryReportsProgressWithinARevision(t *testing.T) {
 	})
 }
 
+// A gateway ends a watcher's response before a revision that a chunk leaves incomplete. etcd would not split it there.
+func TestSlowHistoryEndsItsChunksBetweenSmallRevisions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := rowstoretest.Memory(t)
+		disk.Config.LookupBytes = 1
+		disk.WrapIndex(func(e engine.Engine) engine.Engine { return coldEngine{e, historyChunkTime / 3} })
+		s := newRecorded(t, disk)
+		s.churn(100, 1)
+		must(t, s.Checkpoint())
+		count := 0
+		s.check("k0", "k3", 1, func(c *storepb.HistoryChunk) {
+			count++
+			if n := len(c.Revisions); n > 0 && c.Revisions[n-1].Revision > c.Through {
+				t.Errorf("a chunk has revision %d, but is complete only up to %d", c.Revisions[n-1].Revision, c.Through)
+			}
+		})
+		if count < 3 {
+			t.Errorf("the history has only %d chunks", count)
+		}
+	})
+}
+
 // coldEngine reads each version from a slow disk.
 type coldEngine struct {
 	engine.Engine
