@@ -99,7 +99,9 @@ kubectl exec quartet-backup-0 -- quartet backup verify --from /data/backups
 say "the older chain is restored, and the backup continues"
 
 # Only the backup's claim remains. The values still name the sources of earlier restores.
-helm uninstall quartet --cascade foreground --wait
+# Helm's --wait can return before the pods are gone, because it ignores the objects that it has not observed yet.
+helm uninstall quartet
+eventually prints "" kubectl get pods -l app.kubernetes.io/component -o name
 kubectl delete pvc/data-quartet-{0,1,2}
 cat >>my-values.yaml <<END
 restore: {from: "s3://old?endpoint=http://127.0.0.1:1&region=test&credentials=none", existingClaim: late, identitySecret: quartet-identity}
