@@ -43,7 +43,10 @@ func onEachKind(t *testing.T, group tier.Group, members int, test func(*testing.
 				tier.Etcd.Require(t)
 			}
 			t.Parallel()
-			options := harness.Options{Kind: kind, Binaries: binaries, Members: members, ElectionTimeout: 300 * time.Millisecond}
+			options := harness.Options{
+				Kind: kind, Binaries: binaries, Members: members, ElectionTimeout: 300 * time.Millisecond,
+				Env: []string{"ETCD_BCRYPT_COST=4"}, // under the race detector, a login at the default cost takes seconds
+			}
 			started, err := harness.Start(t.Context(), options)
 			must(t, err)
 			t.Cleanup(func() { must(t, started.Close()) })

@@ -65,6 +65,7 @@ func startSource(t *testing.T, o harness.Options) *fixture {
 		tier.Etcd.Require(t)
 	}
 	o.Binaries, o.ElectionTimeout = binaries, 500*time.Millisecond
+	o.Env = append(o.Env, "ETCD_BCRYPT_COST=4") // under the race detector, a login at the default cost takes seconds
 	cluster, err := harness.Start(t.Context(), o)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)

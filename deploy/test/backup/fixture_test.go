@@ -127,7 +127,10 @@ func memberDir(dir string) string { return filepath.Join(dir, "data", "m1") }
 
 func (f *fixture) startMember(kind harness.Kind, dir string) *harness.Cluster {
 	f.t.Helper()
-	c, err := harness.Start(f.ctx, harness.Options{Kind: kind, Members: 1, Binaries: binaries, Dir: dir, ElectionTimeout: electionTimeout})
+	c, err := harness.Start(f.ctx, harness.Options{
+		Kind: kind, Members: 1, Binaries: binaries, Dir: dir, ElectionTimeout: electionTimeout,
+		Env: []string{"ETCD_BCRYPT_COST=4"}, // under the race detector, a login at the default cost takes seconds
+	})
 	f.must(err)
 	f.t.Cleanup(func() { f.must(c.Close()) })
 	return c
