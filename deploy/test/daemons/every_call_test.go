@@ -121,11 +121,12 @@ func callJSON(ctx context.Context, g *gateway, path, body, token string) error {
 	if err != nil {
 		return err
 	}
+	// Go 1.27 would otherwise drain the body for a while. That time never passes while Observe watches; see neverDone.
+	request.Close = true
 	if token != "" {
 		request.Header.Set("Authorization", token)
 	}
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return g.dial(ctx, addr) }}
-	defer transport.CloseIdleConnections()
 	response, err := transport.RoundTrip(request)
 	if err != nil {
 		return err
