@@ -1,6 +1,10 @@
 package gatewayd
 
-import "cmp"
+import (
+	"cmp"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+)
 
 // FromBudget is the value of a size in Config that selects a share of the memory budget.
 const FromBudget = -1
@@ -22,13 +26,17 @@ type shares struct {
 	cache int64 // keys and values, which take memory only as the cache fills
 	ring  int64 // recent events, which every write fills
 
-	// These are empty unless clients or the cluster are slow. The gateway refuses or delays requests beyond them.
+	// These are empty unless clients or the cluster are slow. Requests wait beyond them.
 	unsent   int64 // large responses that clients have not read
 	waiting  int64 // requests that wait in one admission queue
 	inflight int64 // writes that are proposed and not applied
-	watchers int64 // the watchers of one connection
-	clients  int64 // everything that clients hold; without a budget, only their unfinished requests
 }
+
+// The limits on clients without a MemoryLimit.
+const (
+	defaultUnsentBytes     = 2 << 30
+	defaultUnfinishedBytes = 8 << 30
+)
 
 // shares divides the memory budget. A size that the configuration names replaces its share.
 func (c *Config) shares() shares {
@@ -37,15 +45,13 @@ func (c *Config) shares() shares {
 	s := shares{
 		cache:  budget / 4,
 		ring:   min(max(budget/64, mib), 64*mib),
-		unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib,
-		clients: cmp.Or(c.UnfinishedBytesMax, c.MemoryBudget/2, 8192*mib),
+		unsent: defaultUnsentBytes, waiting: 1024 * mib, inflight: 32 * mib,
 	}
-	// The default budget is not a limit, and so no reason to refuse requests.
+	// The default budget is not a limit, and so no reason to delay requests.
 	if c.MemoryBudget != 0 {
 		s.unsent = max(budget/3, mib)
 		s.waiting = min(s.waiting, budget/2)
 		s.inflight = min(s.inflight, max(budget/8, mib))
-		s.watchers = min(s.watchers, max(budget/2, mib))
 	}
 	if c.CacheBytes != FromBudget {
 		s.cache = c.CacheBytes
@@ -57,4 +63,17 @@ func (c *Config) shares() shares {
 		s.unsent = c.UnsentBytesMax
 	}
 	return s
+}
+
+// clientLimits returns the limits beyond which clients are refused or disconnected. A budget without a MemoryLimit is only
+// advice, and lowers none of them.
+func (c *Config) clientLimits() flow.Limits {
+	l := flow.Limits{
+		Process: c.MemoryLimit, Share: cmp.Or(c.UnfinishedBytesMax, c.MemoryLimit/2, defaultUnfinishedBytes), Unsent: c.shares().unsent,
+		Message: int64(c.RequestBytesMax + requestOverheadBytes), Other: c.OtherMemory,
+	}
+	if c.MemoryLimit == 0 && c.UnsentBytesMax == FromBudget {
+		l.Unsent = defaultUnsentBytes
+	}
+	return l.Raised()
 }

@@ -13,15 +13,15 @@ func TestSharesOfTheBudget(t *testing.T) {
 		want shares
 	}{
 		"no budget keeps the limits on requests of release 0.1.0": {
-			want: shares{cache: 64 * mib, ring: 4 * mib, unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib, watchers: 256 * mib, clients: 8192 * mib},
+			want: shares{cache: 64 * mib, ring: 4 * mib, unsent: 2048 * mib, waiting: 1024 * mib, inflight: 32 * mib},
 		},
 		"a budget limits every part": {
 			args: []string{"--memory-budget=192MiB"},
-			want: shares{cache: 48 * mib, ring: 3 * mib, unsent: 64 * mib, waiting: 96 * mib, inflight: 24 * mib, watchers: 96 * mib, clients: 96 * mib},
+			want: shares{cache: 48 * mib, ring: 3 * mib, unsent: 64 * mib, waiting: 96 * mib, inflight: 24 * mib},
 		},
 		"flags override shares, and the largest request fits the queue": {
 			args: []string{"--memory-budget=32MiB", "--cache-bytes=0", "--watch-ring-bytes=0", "--unsent-bytes=1GiB"},
-			want: shares{unsent: 1024 * mib, waiting: 16 * mib, inflight: 4 * mib, watchers: 16 * mib, clients: 16 * mib},
+			want: shares{unsent: 1024 * mib, waiting: 16 * mib, inflight: 4 * mib},
 		},
 	} {
 		cfg, fs := DefaultConfig(), pflag.NewFlagSet(name, pflag.ContinueOnError)
@@ -32,5 +32,20 @@ func TestSharesOfTheBudget(t *testing.T) {
 		if got := cfg.shares(); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
+	}
+}
+
+func TestOnlyALimitLowersTheLimitsOnClients(t *testing.T) {
+	const mib = 1 << 20
+	cfg := DefaultConfig()
+	cfg.MemoryBudget = 192 * mib
+	advised := cfg.clientLimits()
+	cfg.MemoryLimit = 192 * mib
+	limited := cfg.clientLimits()
+	if advised.Process != 0 || advised.Share != 8192*mib || advised.Unsent != 2048*mib {
+		t.Errorf("without a limit: %+v", advised)
+	}
+	if limited.Process != 192*mib || limited.Share != 96*mib || limited.Unsent != 64*mib {
+		t.Errorf("with a limit: %+v", limited)
 	}
 }

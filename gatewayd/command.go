@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/daemon"
 )
@@ -23,6 +24,7 @@ func Command() *cobra.Command {
 	var cmd *cobra.Command
 	cmd = daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
 		cfg.specified = slices.DeleteFunc(slices.Clone(inherit.Flags), func(name string) bool { return !cmd.Flags().Changed(name) })
+		cfg.MemoryLimit = budget.Limit(cfg.MemoryBudget)
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {

@@ -124,12 +124,18 @@ type Config struct {
 	// MemoryBudget is the memory in bytes that the gateway plans with; 0 selects default sizes. It
 	// determines WatchRingBytesMax, UnsentBytesMax and CacheBytes where those are FromBudget.
 	MemoryBudget int64
+	// MemoryLimit is the memory in bytes that the whole process may need. Near it, the gateway delays and refuses requests.
+	// With 0, it refuses none for lack of memory, and MemoryBudget does not limit the responses that clients have not read.
+	MemoryLimit int64
+	// OtherMemory replaces the measurement of the process, for example in a simulation. It returns the bytes that are needed
+	// apart from this gateway's clients, whose memory is then estimated. It must not block. nil measures the process.
+	OtherMemory func() int64
 	// WatchRingBytesMax bounds the recent events kept in memory for watchers.
 	WatchRingBytesMax int
 	// UnsentBytesMax bounds the large answers that clients have not read.
 	UnsentBytesMax int64
-	// UnfinishedBytesMax limits the memory of requests that clients have not finished sending. With a MemoryBudget, it also
-	// limits their calls, streams, watchers and unread events. 0 selects half of MemoryBudget.
+	// UnfinishedBytesMax limits the memory of requests that clients have not finished sending. With a MemoryLimit, it also
+	// sizes the turns of large requests. 0 selects half of MemoryLimit.
 	UnfinishedBytesMax int64
 	// CacheBytes bounds the memory for keys that reads are answered from without
 	// asking a store; 0 is none.

@@ -24,6 +24,8 @@ const memberRingBytes = 512 << 10
 type Memory struct {
 	// Budget is divided among all daemons; 0 selects their defaults. It does not change the Go runtime.
 	Budget int64
+	// Limit is the MemoryLimit of each gateway, and applies to the whole process. With 0, no request is refused for lack of memory.
+	Limit int64
 
 	// The other fields set the field of the same name in each daemon's Config. A size of 0 selects a
 	// share of Budget.
@@ -93,14 +95,18 @@ func (m *Memory) configureStore(c *stored.Config, members int) {
 	c.OutcomeBytesMax, c.RingBytesMax = int(m.OutcomeBytesMax), int(m.RingBytesMax)
 }
 
-// configureGateway gives a gateway its part. The gateways of a process get a quarter of the budget.
+// configureGateway gives a gateway its part. The gateways of a process get a quarter of the budget, and divide the limits on
+// their clients.
 func (m *Memory) configureGateway(c *gatewayd.Config, gateways int) {
 	if m.Budget != 0 {
 		c.MemoryBudget = m.Budget / 4 / int64(gateways)
-		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, m.Budget/2/int64(gateways)) // a bulk load may borrow from the store's part
+	}
+	if m.Limit != 0 {
+		c.MemoryLimit = m.Limit
+		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, m.Limit/2/int64(gateways)) // a bulk load may borrow from the store's part
 		if c.UnsentBytesMax == gatewayd.FromBudget {
 			// Large lists are rare and short-lived, so they may borrow from the garbage collector's headroom.
-			c.UnsentBytesMax = m.Budget / 6 / int64(gateways)
+			c.UnsentBytesMax = m.Limit / 6 / int64(gateways)
 		}
 	}
 	c.CacheBytes = m.CacheBytes // none by default, because a store in the same process responds as quickly
@@ -122,12 +128,18 @@ func (m *Memory) configureConsensus(c *consensusd.Config, members int) {
 
 // DaemonFlags returns the flags for daemons that run as separate processes, by the daemon's name.
 // The stores get half of the budget and the gateways a quarter. The rest is for consensusd, leased and NATS.
+// Without a Limit, a gateway gets only the size of its cache, because --memory-budget would let it refuse clients.
 func (m *Memory) DaemonFlags(members, gateways int) map[string][]string {
 	flags := map[string][]string{}
 	add := func(daemon, name, value string) { flags[daemon] = append(flags[daemon], "--"+name+"="+value) }
 	if m.Budget != 0 {
 		add(daemon.RoleStored, "memory-budget", budget.Format(max(m.Budget/2/int64(members), stored.MemoryBudgetMin)))
-		add(daemon.RoleGatewayd, "memory-budget", budget.Format(max(m.Budget/4/int64(gateways), gatewayd.MemoryBudgetMin)))
+	}
+	gatewayPart := max(m.Budget/4/int64(gateways), gatewayd.MemoryBudgetMin)
+	if m.Limit != 0 {
+		add(daemon.RoleGatewayd, "memory-budget", budget.Format(gatewayPart))
+	} else if m.Budget != 0 && m.CacheBytes == 0 {
+		add(daemon.RoleGatewayd, "cache-bytes", budget.Format(gatewayPart/4))
 	}
 	if m.EngineProfile == stored.ProfileSmall {
 		add(daemon.RoleStored, "engine-profile", m.EngineProfile)

@@ -59,6 +59,8 @@ func TestSizeFlagsMeanWhatTheDaemonsFlagsMean(t *testing.T) {
 	parseFlags(t, &m, args...)
 	want := inSeparateProcesses(t, m, 1)
 	m.Budget = 512 * mib
+	m.Limit = m.Budget
+	want.gateway.MemoryLimit = m.Limit
 	want.store.MemoryBudget, want.gateway.MemoryBudget = 384*mib, 128*mib
 	want.gateway.UnfinishedBytesMax = 256 * mib
 	if got := inOneProcess(m, 1); !reflect.DeepEqual(got, want) {
@@ -83,10 +85,21 @@ func TestMembersShareTheBudget(t *testing.T) {
 	}
 	// A container's limit can be below the minimum, which the daemons' flags would reject.
 	for budget, want := range map[int64][2]int64{1536 * mib: {256 * mib, 128 * mib}, 96 * mib: {64 * mib, 32 * mib}} {
-		c := inSeparateProcesses(t, Memory{Budget: budget}, 3)
+		c := inSeparateProcesses(t, Memory{Budget: budget, Limit: budget}, 3)
 		if got := [2]int64{c.store.MemoryBudget, c.gateway.MemoryBudget}; got != want {
 			t.Errorf("of %d bytes, a store and a gateway get %d, want %d", budget, got, want)
 		}
+	}
+}
+
+func TestBudgetWithoutALimitOnlySizesTheGateways(t *testing.T) {
+	m := Memory{Budget: 1536 * mib}
+	together, separate := inOneProcess(m, 3).gateway, inSeparateProcesses(t, m, 3).gateway
+	if together.MemoryLimit != 0 || together.UnfinishedBytesMax != 0 || together.UnsentBytesMax != gatewayd.FromBudget {
+		t.Errorf("in one process: %+v", together)
+	}
+	if separate.MemoryBudget != 0 || separate.CacheBytes != 32*mib {
+		t.Errorf("in separate processes: %+v", separate)
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -115,6 +116,7 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 	if err := allinone.CheckMember(c, own); err != nil {
 		return err
 	}
+	own.Memory.Limit = budget.Limit(own.Memory.Budget)
 	own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
 	stopTracing, err := trace.Start(ctx, c.Trace)
 	if err != nil {

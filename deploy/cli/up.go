@@ -177,6 +177,7 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		return err
 	}
 	defer lock.Close()
+	c.memory.Limit = budget.Limit(c.memory.Budget)
 	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
 	run, err := c.cluster(dir, addrs, log)
 	if err != nil {

@@ -7,7 +7,8 @@
 //  3. three quarters of the memory limit of the process's cgroup (v1 or v2)
 //
 // Each daemon derives the sizes of its caches and buffers from the budget. The budget also becomes
-// the soft memory limit of the Go runtime, unless GOMEMLIMIT is set.
+// the soft memory limit of the Go runtime, unless GOMEMLIMIT is set. Only the flag and the cgroup can make
+// a gateway refuse clients; see [Limit].
 //
 // If none of the three exists, the daemons size their caches from a default budget, and the process
 // has no soft limit. Memory for connections, watchers and leases grows with their number. A limit that
@@ -78,6 +79,22 @@ func (p Policy) apply(flag int64, cgroupLimit func() (uint64, error), log *slog.
 	return budget
 }
 
+// Limit returns the memory near which a process refuses clients, given the value of --memory-budget. That is the flag, or
+// else the budget of the cgroup, or else 0. GOMEMLIMIT is only advice, as it is for etcd.
+func Limit(flag int64) int64 { return limit(flag, memlimit.FromCgroup) }
+
+func limit(flag int64, cgroupLimit func() (uint64, error)) int64 {
+	bytes, err := cgroupLimit()
+	if flag != 0 || err != nil {
+		return flag
+	}
+	return withinCgroup(bytes)
+}
+
+// withinCgroup returns the budget for a cgroup's limit. The last quarter is for the program's code, socket buffers and the
+// page cache.
+func withinCgroup(limit uint64) int64 { return int64(min(limit, math.MaxInt64) / 4 * 3) }
+
 // resolve returns the budget and the name of its source.
 func resolve(flag int64, cgroupLimit func() (uint64, error), log *slog.Logger) (budget int64, source string) {
 	if flag != 0 {
@@ -89,8 +106,7 @@ func resolve(flag int64, cgroupLimit func() (uint64, error), log *slog.Logger) (
 	limit, err := cgroupLimit()
 	switch {
 	case err == nil:
-		// The last quarter is for the program's code, socket buffers and the page cache.
-		return int64(min(limit, math.MaxInt64) / 4 * 3), "cgroup"
+		return withinCgroup(limit), "cgroup"
 	case errors.Is(err, memlimit.ErrNoLimit), errors.Is(err, memlimit.ErrNoCgroup),
 		errors.Is(err, memlimit.ErrCgroupsNotSupported):
 	default:

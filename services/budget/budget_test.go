@@ -56,30 +56,34 @@ func TestSourcesOfTheBudget(t *testing.T) {
 		cgroup        uint64
 		cgroupErr     error
 
-		budget, softLimit int64
-		logged            string
-		warns             bool
+		budget, softLimit, limit int64
+		logged                   string
+		warns                    bool
 	}{
 		"no limit":          {cgroupErr: memlimit.ErrNoLimit, logged: "budget=1GiB source=default soft_limit=none"},
 		"unreadable cgroup": {cgroupErr: errors.New("denied"), logged: "source=default", warns: true},
 		"cgroup": {
 			cgroup: 256 * mib,
-			budget: 192 * mib, softLimit: 192 * mib, logged: "budget=192MiB source=cgroup soft_limit=192MiB",
+			budget: 192 * mib, softLimit: 192 * mib, limit: 192 * mib, logged: "budget=192MiB source=cgroup soft_limit=192MiB",
 		},
-		"small cgroup": {cgroup: 128 * mib, budget: 96 * mib, softLimit: 96 * mib, logged: "minimum=128MiB", warns: true},
+		"small cgroup": {cgroup: 128 * mib, budget: 96 * mib, softLimit: 96 * mib, limit: 96 * mib, logged: "minimum=128MiB", warns: true},
 		"flag before cgroup": {
 			flag: 512 * mib, cgroup: 4096 * mib,
-			budget: 512 * mib, softLimit: 512 * mib, logged: "source=--memory-budget",
+			budget: 512 * mib, softLimit: 512 * mib, limit: 512 * mib, logged: "source=--memory-budget",
 		},
 		"variable before cgroup": {
 			variable: "300MiB", variableBytes: 300 * mib, cgroup: 4096 * mib,
+			budget: 300 * mib, softLimit: 300 * mib, limit: 3072 * mib, logged: "source=GOMEMLIMIT",
+		},
+		"variable alone is advice": {
+			variable: "300MiB", variableBytes: 300 * mib, cgroupErr: memlimit.ErrNoLimit,
 			budget: 300 * mib, softLimit: 300 * mib, logged: "source=GOMEMLIMIT",
 		},
 		"flag keeps the variable's limit": {
 			flag: 512 * mib, variable: "600MiB", variableBytes: 600 * mib,
-			budget: 512 * mib, softLimit: 600 * mib, logged: "soft_limit=600MiB",
+			budget: 512 * mib, softLimit: 600 * mib, limit: 512 * mib, logged: "soft_limit=600MiB",
 		},
-		"variable disables the limit": {variable: "off", cgroup: 256 * mib, budget: 192 * mib, logged: "soft_limit=none"},
+		"variable disables the limit": {variable: "off", cgroup: 256 * mib, budget: 192 * mib, limit: 192 * mib, logged: "soft_limit=none"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			// The runtime reads GOMEMLIMIT only when the process starts.
@@ -93,6 +97,10 @@ func TestSourcesOfTheBudget(t *testing.T) {
 			budget := policy.apply(c.flag, cgroup, slog.New(slog.NewTextHandler(&out, nil)))
 			if budget != c.budget || runtimeLimit() != c.softLimit {
 				t.Errorf("budget %d and soft limit %d, want %d and %d", budget, runtimeLimit(), c.budget, c.softLimit)
+			}
+			got := limit(c.flag, cgroup)
+			if got != c.limit {
+				t.Errorf("limit %d, want %d", got, c.limit)
 			}
 			if log := out.String(); !strings.Contains(log, c.logged) || strings.Contains(log, "WARN") != c.warns {
 				t.Errorf("want %q in the log, with a warning: %t; got\n%s", c.logged, c.warns, log)

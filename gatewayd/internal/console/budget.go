@@ -60,6 +60,7 @@ func respond(w http.ResponseWriter, r *http.Request, body []byte) {
 	bytes := int64(len(body))
 	call := flow.CallOf(r.Context())
 	if !call.MayQueue(bytes) {
+		_ = call.Refuse() // the console has its own form of that error
 		turnAway(w, r)
 		return
 	}

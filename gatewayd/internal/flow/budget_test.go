@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -13,87 +14,162 @@ import (
 
 	"golang.org/x/net/http2"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
-// TestNoKindKeepsAnotherOut fills a Budget with any two kinds. Each other kind must still have room, and the sum must
-// stay bounded when all kinds then take theirs.
-func TestNoKindKeepsAnotherOut(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		refusable := []kind{calls, streams, backlog, responses, reserve}
-		for _, first := range refusable[:4] {
-			for _, second := range refusable[:4] {
-				b := NewBudget(64*mib, mib, nil)
-				b.ticking = true
-				b.addLocked(first, b.roomLocked(first))
-				b.addLocked(second, b.roomLocked(second))
-				b.addLocked(uploads, 16*mib)
-				for _, k := range refusable {
-					room := b.roomLocked(k)
-					if k != first && k != second && room < 4*mib {
-						t.Errorf("after the kinds %d and %d, kind %d has room for %d bytes", first, second, k, room)
-					}
-					b.addLocked(k, max(room, 0))
+const keepAlive = pb.Lease_LeaseKeepAlive_FullMethodName
+
+// estimating returns a Budget that measures nothing, in a process that needs only what its clients hold.
+func estimating() *Budget {
+	limits := Limits{Process: processBytes, Share: processBytes / 2, Unsent: processBytes, Message: mib, Other: func() int64 { return 0 }}
+	return NewBudget(limits, slog.New(slog.DiscardHandler))
+}
+
+// open begins a call, and waits for its admission.
+func (p *process) open(ctx context.Context, conn *intake, name string) error {
+	c := p.call(conn, name)
+	err := c.begin(0)
+	if err == nil {
+		err = c.awaitAdmission(ctx)
+	}
+	if err != nil {
+		c.end()
+	}
+	return err
+}
+
+func TestOrderOfRefusals(t *testing.T) {
+	for live, want := range map[int64][]string{
+		220: {"watch", "put", "keep-alive", "lone put", "lone keep-alive"},
+		230: {"keep-alive", "lone put", "lone keep-alive"},
+		260: {"lone put", "lone keep-alive"},
+		290: {"lone keep-alive"},
+		330: nil,
+	} {
+		inProcess(t, 0, func(t *testing.T, p *process) {
+			proxy := &intake{}
+			for _, name := range slices.Repeat([]string{watch, put, keepAlive}, 600) { // more than is guaranteed
+				err := p.open(t.Context(), proxy, name)
+				if err != nil {
+					t.Fatal(err)
 				}
-				if b.total > 108*mib {
-					t.Errorf("after the kinds %d and %d, all hold %d MiB", first, second, b.total/mib)
+			}
+			p.settle(live * mib)
+			var admitted []string
+			try := func(what string, conn *intake, name string) {
+				if p.open(t.Context(), conn, name) == nil {
+					admitted = append(admitted, what)
 				}
+			}
+			try("watch", &intake{}, watch)
+			try("put", proxy, put)
+			try("keep-alive", proxy, keepAlive)
+			try("lone put", &intake{}, put)
+			try("lone keep-alive", &intake{}, keepAlive)
+			if !slices.Equal(admitted, want) {
+				t.Errorf("at %d MiB, the Budget admits %q, want %q", live, admitted, want)
+			}
+		})
+	}
+}
+
+// Leases or caches can take all of the budget.
+func TestEachKindHasAGuarantee(t *testing.T) {
+	inProcess(t, 2*processBytes, func(t *testing.T, p *process) {
+		for name, want := range map[string]int{put: 512, watch: 342, keepAlive: 342} {
+			proxy, admitted := &intake{}, 0
+			for admitted <= want && p.open(t.Context(), proxy, name) == nil {
+				admitted++
+			}
+			if admitted != want {
+				t.Errorf("%s: %d calls were admitted, want %d", name, admitted, want)
+			}
+		}
+		if !p.call(&intake{}, watch).MayQueue(100 * mib) {
+			t.Error("a large event has no room")
+		}
+	})
+}
+
+func TestOneConnectionMayUseAllRoom(t *testing.T) {
+	inProcess(t, 0, func(t *testing.T, p *process) {
+		proxy := &intake{}
+		for range 224 * mib / callBytes {
+			err := p.open(t.Context(), proxy, put)
+			if err != nil {
+				t.Fatalf("with %d MiB: %v", p.Usage().Held/mib, err)
 			}
 		}
 	})
 }
 
-func TestBurstLeavesRoomForFurtherStreams(t *testing.T) {
-	b := NewBudget(64*mib, mib, nil)
-	b.ticking = true
-	b.addLocked(streams, 24*mib)
-	b.addLocked(calls, b.roomLocked(calls))
-	b.addLocked(uploads, 16*mib)
-	room := b.roomLocked(streams)
-	if room < 8*mib {
-		t.Errorf("streams have room for %d bytes", room)
-	}
-}
-
-func TestOneConnectionLeavesRoomToOthers(t *testing.T) {
-	b := NewBudget(64*mib, mib, slog.New(slog.DiscardHandler))
-	begin := func(conn *intake) error {
-		return (&Call{budget: b, conn: conn, method: methodOf(watch)}).begin(&listener.Conn{}, 0)
-	}
-	heavy := &intake{}
-	for begin(heavy) == nil {
-		if b.total > b.bytesMax {
-			t.Fatal("the connection has no limit")
+func TestStreamOutwaitsASlowMeasurement(t *testing.T) {
+	inProcess(t, 20*mib, func(t *testing.T, p *process) {
+		p.gauge.collect = func() {}
+		p.hold(streams, processBytes)
+		time.AfterFunc(2*patience, func() { p.settle(20 * mib) })
+		err := p.open(t.Context(), &intake{}, watch)
+		if err != nil {
+			t.Error(err)
 		}
-	}
-	if b.total < 31*mib || begin(&intake{}) != nil {
-		t.Errorf("one connection holds %d MiB, and %d streams were refused", b.total/mib, b.refusals)
-	}
+		time.Sleep(time.Minute)
+	})
 }
 
-func TestFewStreamsReadAheadAtATime(t *testing.T) {
+func TestDeferredStreamsAreLimited(t *testing.T) {
+	inProcess(t, 230*mib, func(t *testing.T, p *process) {
+		p.hold(streams, p.guarantee())
+		p.settle(230 * mib)
+		proxy, waiting := &intake{}, 0
+		for waiting < 10_000 && p.call(proxy, watch).begin(0) == nil {
+			waiting++
+		}
+		if waiting != 10*mib/deferredBytes {
+			t.Errorf("%d streams wait", waiting)
+		}
+		err := p.call(&intake{}, watch).begin(0)
+		if err != nil {
+			t.Errorf("the stream of another connection is refused at once: %v", err)
+		}
+	})
+}
+
+func TestRefusalIsAFindingForAWhile(t *testing.T) {
+	inProcess(t, 2*processBytes, func(t *testing.T, p *process) {
+		p.hold(streams, p.guarantee())
+		before := len(p.Findings())
+		err := p.open(t.Context(), &intake{}, watch)
+		during := len(p.Findings())
+		time.Sleep(time.Minute)
+		if !errors.Is(err, errShort) || before != 0 || during != 1 || len(p.Findings()) != 0 || p.Usage().Refusals != 1 {
+			t.Errorf("after %v, the findings went from %d to %d and %d", err, before, during, len(p.Findings()))
+		}
+	})
+}
+
+func TestStreamsReadAheadAsFarAsThereIsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBudget(64*mib, mib, nil)
+		b := estimating()
 		var readers sync.WaitGroup
-		for range 10 {
+		for range 50 {
 			readers.Go(func() {
-				done, err := (&Call{budget: b}).ReadAhead(t.Context(), 8*mib)
+				c := b.call(&intake{}, watch)
+				defer c.EndReadAhead()
+				err := c.ReadAhead(t.Context(), 8*mib)
 				if err != nil {
 					t.Error(err)
-					return
 				}
-				defer done()
 				time.Sleep(time.Minute)
 			})
 		}
 		synctest.Wait()
 		during := b.Usage().Held
 		readers.Wait()
-		if during != 16*mib || b.Usage().Held != 0 {
+		if during != b.bytesAt(waitLevel) || b.Usage().Held != 0 {
 			t.Errorf("the readers hold %d bytes, and %d afterwards", during, b.Usage().Held)
 		}
-		time.Sleep(time.Minute)
 	})
 }
 
@@ -110,8 +186,8 @@ func TestStreamsOfNetHTTPArePacedDuringAnOverload(t *testing.T) {
 			defer client.Close()
 			client.Write(wire.Bytes())
 		}()
-		u := NewUnfinished(0, mib, true, nil)
-		u.Budget.refusedAt.Store(new(time.Now()))
+		u := &Unfinished{Budget: estimating()}
+		u.Budget.countRefusal()
 		c := &http2Conn{Conn: server, intake: &intake{limit: u}, in: listener.ClientFrames(), excessMax: excessStreamsMin, open: map[uint32]struct{}{}}
 		go func() {
 			for err := error(nil); err == nil; {
@@ -128,32 +204,18 @@ func TestStreamsOfNetHTTPArePacedDuringAnOverload(t *testing.T) {
 }
 
 func TestLargeMessagesLeaveRoomForMediumOnes(t *testing.T) {
-	b := NewBudget(64*mib, mib, nil)
-	b.ticking = true
-	for _, cost := range []int64{mib, mediumBytesMax + 1, mediumBytesMax} {
-		queued := 0
-		for c := (&Call{budget: b}); c.MayQueue(cost) && b.total < b.bytesMax; c = (&Call{budget: b}) {
-			c.Queue(cost)
-			queued++
+	synctest.Test(t, func(t *testing.T) {
+		b := estimating()
+		for _, cost := range []int64{mib, mediumBytesMax + 1, mediumBytesMax} {
+			queued := 0
+			for c := (&Call{budget: b}); c.MayQueue(cost) && b.Usage().Held < processBytes; c = (&Call{budget: b}) {
+				c.Queue(cost)
+				queued++
+			}
+			held := b.Usage().Held
+			if held > b.bytesAt(waitLevel)+mediumBytesMax || (cost == mediumBytesMax && queued < 30) {
+				t.Errorf("%d messages of %d bytes were queued, and all hold %d bytes", queued, cost, held)
+			}
 		}
-		if b.total > b.ceiling()+mediumBytesMax || (cost == mediumBytesMax && queued < 30) {
-			t.Errorf("%d messages of %d bytes were queued, and all hold %d bytes", queued, cost, b.total)
-		}
-	}
-}
-
-func TestCallInTheReserveDoesNotWaitForRoom(t *testing.T) {
-	b := NewBudget(64*mib, mib, nil)
-	b.ticking = true
-	b.addLocked(calls, b.roomLocked(calls))
-	c := &Call{budget: b, conn: &intake{}, method: methodOf(put)}
-	err := c.begin(&listener.Conn{}, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx := context.WithValue(t.Context(), callKey{}, c)
-	err = (&Unsent{BytesMax: mib, WaitingBytesMax: mib, Budget: b}).Claim(ctx).Wait(ctx, 0)
-	if !errors.Is(err, errs.ErrTooManyRequests) {
-		t.Errorf("the wait has ended with %v", err)
-	}
+	})
 }

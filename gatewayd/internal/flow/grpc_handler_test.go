@@ -28,10 +28,9 @@ func (s sparseStream) RecvMsg(any) error {
 // A starving client makes the Budget close connections that are in use. A stream without a request does not starve.
 func TestOnlyAWaitingRequestStarves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBudget(64*mib, mib, nil)
-		b.ticking = true
+		b := estimating()
 		call := &Call{budget: b, method: methodOf(watch)}
-		call.Queue(b.bytesMax)
+		call.Queue(processBytes)
 		client := sparseStream{requests: make(chan struct{})}
 		stream := &countedStream{ServerStream: client, ctx: t.Context(), call: call}
 		go func() {
@@ -43,7 +42,7 @@ func TestOnlyAWaitingRequestStarves(t *testing.T) {
 			time.Sleep(time.Minute)
 			b.mu.Lock()
 			defer b.mu.Unlock()
-			return b.starvingLocked()
+			return b.alert.starved > 0
 		}
 		for range aheadMax {
 			client.requests <- struct{}{}

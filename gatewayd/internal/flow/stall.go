@@ -10,87 +10,152 @@ import (
 // Durations are counted in ticks, so a pause of the gateway itself does not count against a client.
 const (
 	tickInterval = 500 * time.Millisecond
-	// overdraftTicks is how long one response keeps other connections from exceeding the limit.
-	overdraftTicks = 4
-	// stallTicks is how long a connection with unread responses must accept no data to count as stalled.
-	stallTicks = 10
+	// A client is stalled if it moves less than progressBytesMin in stallTicks. Responses to pings stay below that.
+	stallTicks       = 10
+	progressBytesMin = 16 << 10
+	// starvedTicks is how long a client counts as starving after it has found no room.
+	starvedTicks = 2
+	// collectionPause is the time after a requested garbage collection in which no other is requested, relative to its
+	// duration.
+	collectionPause = 4
 )
 
-// progressBytesMin is how much a connection must accept in stallTicks to keep an excess of waiting calls. Responses to
-// pings stay below it.
-const progressBytesMin = 16 << 10
+// alert is the state of the ticks, which run only while memory may be short.
+type alert struct {
+	ticks      int // that remain; a tick is scheduled unless it is 0
+	starved    int // ticks for which a client still counts as starving
+	collecting bool
+}
 
-// scheduleLocked keeps ticks running while the limit is exceeded or an overdraft is in use.
-func (u *Unsent) scheduleLocked() {
-	if !u.ticking && (u.total > u.limitLocked() || u.overdraft != nil) {
-		u.ticking = true
-		time.AfterFunc(tickInterval, u.tick)
+// stall follows the progress of a connection or a stream from tick to tick.
+type stall struct {
+	ticks int   // without progress
+	moved int64 // bytes at the last progress
+}
+
+// count records one tick, and reports whether the client has kept the gateway waiting for stallTicks.
+func (s *stall) count(waits bool, moved int64) bool {
+	if !waits || moved-s.moved >= progressBytesMin {
+		*s = stall{moved: moved}
+		return false
+	}
+	s.ticks++
+	return s.ticks >= stallTicks
+}
+
+// alertLocked keeps ticks running for long enough to find stalled clients.
+func (b *Budget) alertLocked() {
+	if b.alert.ticks == 0 {
+		time.AfterFunc(tickInterval, b.tick)
+	}
+	b.alert.ticks = stallTicks + starvedTicks
+}
+
+// starveLocked records that an admitted call waits for memory that other clients hold.
+func (b *Budget) starveLocked() {
+	b.alert.starved = starvedTicks
+	b.alertLocked()
+}
+
+// tick measures the memory again, ends the waits for which there is room, and closes the connections of stalled clients.
+func (b *Budget) tick() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	need := b.needLocked()
+	if need > b.bytesAt(doubtLevel) || b.alert.starved > 0 {
+		b.collectLocked()
+	}
+	b.ageOverdraftLocked()
+	b.wakeLocked()
+	short := need > b.bytesAt(waitLevel) || b.alert.starved > 0
+	unsentExcess := b.responses.bytes - b.limits.Unsent
+	stalled := b.stalledLocked(short || unsentExcess > 0)
+	if short {
+		b.closeLocked(stalled, max(need-b.bytesAt(waitLevel), 0)+2*b.guarantee(), b.guarantee()/2, "the memory budget is short")
+	} else {
+		for c := range stalled {
+			stalled[c] = b.unsentOf(&c.charged)
+		}
+		b.closeLocked(stalled, unsentExcess, b.limits.Unsent/2+1, "--unsent-bytes is exceeded")
+	}
+	b.alert.starved = max(b.alert.starved-1, 0)
+	if unsentExcess <= 0 && len(b.waiters) == 0 {
+		b.alert.ticks--
+	}
+	if b.alert.ticks > 0 {
+		time.AfterFunc(tickInterval, b.tick)
 	}
 }
 
-func (u *Unsent) tick() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.ticking = false
-	if u.overdraftAge++; u.overdraft != nil && u.overdraftAge >= overdraftTicks {
-		u.overdraft = nil
-		// The next connections in line may be frozen too, so every other turn goes to the last connection.
-		if u.fromBack = !u.fromBack; u.fromBack && u.turns.Len() > 0 {
-			u.turns.MoveToFront(u.turns.Back())
-		}
+// collectLocked requests a garbage collection, unless there has just been one. A process that admits nothing allocates
+// little, and would keep its last reading for minutes.
+func (b *Budget) collectLocked() {
+	if b.limits.Other != nil || b.alert.collecting || time.Since(b.gauge.latest.at) < tickInterval/2 {
+		return
 	}
-	u.closeStalledLocked()
-	u.settleLocked()
+	b.alert.collecting = true
+	go func() {
+		began := time.Now()
+		b.gauge.collect()
+		b.mu.Lock()
+		b.needLocked() // takes the reading
+		b.wakeLocked()
+		b.mu.Unlock()
+		time.Sleep(collectionPause * time.Since(began))
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.alert.collecting = false
+	}()
 }
 
-// closeStalledLocked closes stalled connections, the largest first, while the limit is exceeded and they hold more than
-// half of it. gRPC has no other way to drop a response that it has queued.
-func (u *Unsent) closeStalledLocked() {
-	var stalled []*account
-	var bytes int64
-	for _, a := range slices.AppendSeq(slices.Collect(maps.Values(u.accounts)), maps.Values(u.httpAccounts)) {
-		if a.countStall() {
-			stalled = append(stalled, a)
-			bytes += u.share(a)
+// stalledLocked records one tick, and returns the stalled connections with the memory that they hold up. A connection that is
+// otherwise in use, such as that of a proxy, counts only with its stalled streams, and only while a client starves.
+func (b *Budget) stalledLocked(short bool) map[*intake]int64 {
+	stalled := map[*intake]int64{}
+	unread := map[*intake]bool{}
+	for c := range b.backlogged {
+		waits := c.awaited.Load() != 0 && !c.conn.control.Paused()
+		unread[c.conn] = unread[c.conn] || waits
+		if c.stall.count(short && waits, c.drained.Load()) && b.alert.starved > 0 {
+			stalled[c.conn] += c.charged.pending()
 		}
 	}
-	slices.SortFunc(stalled, func(a, b *account) int { return cmp.Compare(b.held(), a.held()) })
-	limit := u.limitLocked()
-	for _, a := range stalled {
-		if u.total <= limit || bytes <= limit/2 {
+	for c := range b.conns {
+		// The gateway itself delays a connection that is paused or waits for a turn.
+		waits := (unread[c] || c.owed.Load() > 0) && c.ended == c.lastEnded && c.queued.Load() == 0 && !c.control.Paused()
+		c.lastEnded = c.ended
+		if c.stall.count(short && waits, c.bytesRead.Load()+c.bytesWritten.Load()) {
+			stalled[c] = c.charged.pending()
+		}
+	}
+	return stalled
+}
+
+// pending returns the memory that a client would release by sending or reading.
+func (c *charges) pending() int64 { return c.total() - c[streams] - c[keepAlives] }
+
+// closeLocked closes the largest of the stalled connections until they have made up for a shortage, or until the others hold
+// less than the tolerated bytes. Neither gRPC nor net/http has another way to drop a part of a request or a queued message.
+func (b *Budget) closeLocked(stalled map[*intake]int64, shortage, tolerated int64, cause string) {
+	var remaining int64
+	for _, bytes := range stalled {
+		remaining += bytes
+	}
+	largestFirst := slices.SortedFunc(maps.Keys(stalled), func(x, y *intake) int { return cmp.Compare(stalled[y], stalled[x]) })
+	for _, c := range largestFirst {
+		if shortage <= 0 || remaining < tolerated {
 			return
 		}
-		bytes -= u.share(a)
-		u.closeLocked(a)
-		go func(held int64) { // both calls can block
-			a.conn.Close()
-			u.Log.Warn("closed a client connection that does not read its responses, because --unsent-bytes is exceeded",
-				"client", a.conn.Address(), "unread_bytes", held)
-		}(a.held())
+		held := stalled[c]
+		shortage -= held
+		remaining -= held
+		if !c.closed.Swap(true) {
+			b.countRefusal()
+			go func() { // both calls can block
+				_ = c.Close() // the connection may be closed already
+				b.log.Warn("closed a client connection that has stopped sending or reading, because "+cause,
+					"client", c.RemoteAddr().String(), "held_bytes", held)
+			}()
+		}
 	}
 }
-
-// countStall records one tick, and reports whether the connection is stalled.
-func (a *account) countStall() bool {
-	if a.closed || a.conn == nil {
-		return false
-	}
-	if !a.waitsForClient() {
-		a.stalledTicks = 0
-		return false
-	}
-	if delivered := a.conn.Delivered(); delivered != a.delivered {
-		a.delivered, a.stalledTicks = delivered, 0
-		return false
-	}
-	a.stalledTicks++
-	return a.stalledTicks >= stallTicks
-}
-
-// waitsForClient reports whether the connection has responses that only the client can be delaying. The gateway does
-// not read the flow-control messages of a connection that is paused.
-func (a *account) waitsForClient() bool {
-	return a.sending > 0 && !a.conn.Paused()
-}
-
-func (a *account) held() int64 { return a.copies * (a.small.bytes + a.large.bytes) }

@@ -233,14 +233,14 @@ func TestRemainsOfARefusedCallAreForgotten(t *testing.T) {
 
 func TestUnreadResponseToACompressedRequestIsCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		unsent := &Unsent{BytesMax: 100 * mib}
+		u := unbudgeted(mib)
 		value := make([]byte, mib)
 		rand.Read(value)
-		conn := serveCounted(t, unbudgeted(mib), func(s *grpc.Server) {
+		conn := serveCounted(t, u, func(s *grpc.Server) {
 			s.RegisterService(codec.Service("a", []grpc.MethodDesc{
 				codec.Unary("a", "b", func(ctx context.Context, _ *codec.Request[pb.PutRequest, *pb.PutRequest]) (*codec.Response, error) {
 					r := &codec.Response{Parts: [][]byte{value}}
-					unsent.Claim(ctx).Attach(r)
+					u.Budget.Claim(ctx).Attach(r)
 					return r, nil
 				}),
 			}, nil), nil)
@@ -257,10 +257,11 @@ func TestUnreadResponseToACompressedRequestIsCounted(t *testing.T) {
 		}
 		stream.SendMsg(&pb.PutRequest{Key: []byte("k")})
 		synctest.Wait()
-		unsent.mu.Lock()
-		defer unsent.mu.Unlock()
-		if unsent.total != mib {
-			t.Errorf("the response counts as %d bytes", unsent.total)
+		unread := u.Budget.unsent()
+		client.Close()
+		synctest.Wait()
+		if unread != mib || u.Budget.unsent() != 0 {
+			t.Errorf("the response counts as %d bytes, and as %d after its client has left", unread, u.Budget.unsent())
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 const mib = 1 << 20
 
 func unbudgeted(bytesMax int64) *Unfinished {
-	return &Unfinished{BytesMax: bytesMax, Log: slog.New(slog.DiscardHandler)}
+	return &Unfinished{Budget: NewBudget(Limits{Share: bytesMax, Unsent: unsentLimit}, slog.New(slog.DiscardHandler))}
 }
 
 // holder opens a connection that holds the given memory. Its client sends bytesPerSecond.
@@ -90,10 +90,24 @@ func TestPausedConnectionIsNotSilent(t *testing.T) {
 
 func TestLargestMessageFitsInEveryLimit(t *testing.T) {
 	const message = 32 * mib
-	u := NewUnfinished(mib, message, true, nil)
-	if min(u.BytesMax, u.Budget.Usage().Limit) < 4*message {
-		t.Errorf("the limits are %d and %d bytes, less than the message takes in JSON", u.BytesMax, u.Budget.Usage().Limit)
+	share := Limits{Share: mib, Message: message}.Raised().Share
+	if share < 4*message {
+		t.Errorf("the limit is %d bytes, less than the message takes in JSON", share)
 	}
+}
+
+// Uploads that wait for their turn are unfinished too, and may take more than the share.
+func TestUnfinishedRequestsStayUntilTheBudgetIsExhausted(t *testing.T) {
+	inProcess(t, processBytes, func(t *testing.T, p *process) {
+		u := &Unfinished{Budget: p.Budget}
+		c := holder(t, u, processBytes*3/4, 0)
+		within := c.closed.Load()
+		p.settle(processBytes + mib)
+		c.add(1)
+		if within || !c.closed.Load() {
+			t.Errorf("closed within the budget: %t; beyond it: %t", within, c.closed.Load())
+		}
+	})
 }
 
 func TestCompleteBodyIsNotCounted(t *testing.T) {

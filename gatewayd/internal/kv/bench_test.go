@@ -60,7 +60,7 @@ func BenchmarkEdge(b *testing.B) {
 	}
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(e.Unary))
 	kv.New(kv.Config{RequestBytesMax: 1 << 20, TxnOpsMax: 128, WaitingBytesMax: 1 << 30}, kv.Deps{
-		Unsent: &flow.Unsent{BytesMax: 1 << 30},
+		Budget: flow.NewBudget(flow.Limits{}, nil),
 		Edge:   e, Session: c, Index: c, Reader: c, Callers: fixedUsers{auth.New()},
 		WindowBytes: func() int { return 0 },
 	}).Register(server)

@@ -129,10 +129,11 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 	g.cache = cache.New(cache.Config{Bytes: 1 << 20, Preload: true}, cache.Deps{
 		Reader: g.circle, Log: slog.New(slog.DiscardHandler), MayRead: func(context.Context, uint64, []byte, []byte) (bool, error) { return true, nil },
 	})
+	budget := flow.NewBudget(flow.Limits{Share: 1 << 30, Unsent: 4 << 20}, slog.New(slog.DiscardHandler))
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
-		grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64), 0)))
+		grpc.InTapHandle(flow.BeginCall), grpc.ReadBufferSize(0), grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64), 0)))
 	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
-		Unsent: &flow.Unsent{BytesMax: 4 << 20, WaitingBytesMax: 2 << 20, Log: slog.New(slog.DiscardHandler)},
+		Budget: budget,
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: callers,
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
 		WindowBytes:   func() int { return int(g.windowBytes.Load()) },
@@ -143,7 +144,7 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 		t.Fatal(err)
 	}
 	g.addr = lis.Addr().String()
-	go server.Serve(lis)
+	go server.Serve(flow.GRPC((&flow.Unfinished{Budget: budget}).Listener(lis)))
 	t.Cleanup(server.Stop)
 	return g
 }

@@ -29,7 +29,7 @@ type Sources struct {
 	Codec         codec.Codec
 	Feed          *feed.Feed
 	Cache         *cache.Cache // nil if the cache is disabled
-	Budget        *flow.Budget // nil without a memory budget
+	Budget        *flow.Budget
 	Renewer       *lease.Renewer
 	ReachesQuorum func() bool
 	AuthRevision  func() uint64
@@ -77,8 +77,11 @@ func (m Sources) registerGateway(r prometheus.Registerer) {
 		gauge("cache_ready", "1 once the cache follows the change feed and, with --max-staleness, has loaded the keys that fit, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(m.Cache.Stats().Ready) })
 	}
 	gauge("client_memory_bytes", "Estimated memory of clients' calls, watchers and unread responses; 0 without a memory budget.", func() float64 { return float64(m.Budget.Usage().Held) })
-	gauge("client_memory_limit_bytes", "Clients' share of the memory budget; 0 without a memory budget.", func() float64 { return float64(m.Budget.Usage().Limit) })
-	counter("client_memory_refusals_total", "Calls and watchers that were refused because clients held their share of the memory budget.", func() float64 { return float64(m.Budget.Usage().Refusals) })
+	gauge("client_memory_limit_bytes", "Value of client_memory_bytes at which the process would now refuse calls; 0 without a memory budget.", func() float64 {
+		usage := m.Budget.Usage()
+		return float64(usage.Held + usage.Room)
+	})
+	counter("client_memory_refusals_total", "Calls that were refused, and connections that were closed, for lack of memory.", func() float64 { return float64(m.Budget.Usage().Refusals) })
 	gauge("max_staleness_seconds", "The value of --max-staleness.", m.StalenessMax.Seconds)
 	counter("keepalive_batches_total", "Batches of lease keep-alives sent to the primary lessor.", func() float64 { return float64(m.Renewer.Batches()) })
 }

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -66,6 +67,17 @@ func (e *Edge) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 		done.end(nil, err)
 	}
 	return err
+}
+
+// CountRefusal counts a call that has failed before it has reached an interceptor. It ignores an unknown method, so that
+// clients cannot create series.
+func (e *Edge) CountRefusal(name string, err error) {
+	found, _ := e.config.Metrics.methods.Load(name)
+	m, ok := found.(*method)
+	if ok {
+		m.started.Inc()
+		m.handled[status.Code(err)].Inc()
+	}
 }
 
 // stream checks and serves a stream. Every stream has a Record, but the observers receive only those of ranges.

@@ -13,7 +13,6 @@ import (
 
 	"github.com/gorilla/websocket"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/services/errs"
 )
@@ -98,7 +97,7 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 		calls, servedMax int64
 		call             func(*client) error
 	}{
-		"small":           {400, 350, func(c *client) error { return c.put("k", nil) }},
+		"small":           {520, 460, func(c *client) error { return c.put("k", nil) }},
 		"medium":          {200, 150, func(c *client) error { return c.put("k", medium) }},
 		"large":           {120, 30, func(c *client) error { return c.put("k", large) }},
 		"many operations": {20, 8, func(c *client) error { return c.call(pb.KV_Txn_FullMethodName, "kv/txn", &pb.TxnRequest{Success: ops}) }},
@@ -110,7 +109,7 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 					l.start(int(c.calls/4), func() error { return c.call(heavy) })
 				}
 				time.Sleep(time.Minute)
-				if g.path.json && g.path.protocols == nil { // each call has its own connection, and so a claim to the reserve
+				if g.path.json && g.path.protocols == nil { // each call has its own connection, and so is a lone call
 					synctest.Wait()
 				} else {
 					g.checkLimit()
@@ -118,6 +117,10 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 				serving := g.serving.Load()
 				close(g.release)
 				l.Wait()
+				counted := g.counted("grpc_server_handled_total", "Unknown")
+				if counted != l.refused.Load() {
+					t.Errorf("%d of %d refusals are counted", counted, l.refused.Load())
+				}
 				if serving == 0 || serving > c.servedMax || l.refused.Load() == 0 {
 					t.Errorf("%d calls were served at once, and %d were refused", serving, l.refused.Load())
 				}
@@ -127,23 +130,6 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 			})
 		})
 	}
-}
-
-// TestNewConnectionsLeaveRoomToServedOnes has a storm of connections with one call each, which fills the reserve too.
-func TestNewConnectionsLeaveRoomToServedOnes(t *testing.T) {
-	onPaths(t, map[string]path{"gRPC": paths["gRPC"], "JSON over HTTP/2": paths["JSON over HTTP/2"]}, func(t *testing.T, g *budgeted) {
-		served := g.client()
-		var l load
-		for l.refused.Load() == 0 {
-			c := g.newClient()
-			l.start(1, func() error { return c.put("k", nil) })
-			time.Sleep(time.Second)
-		}
-		err := served.put("now", nil)
-		close(g.release)
-		l.Wait()
-		g.must(err)
-	})
 }
 
 func TestStoppedUploadsGiveWay(t *testing.T) {
@@ -423,25 +409,16 @@ func TestWatchersBeyondTheBudgetAreRefused(t *testing.T) {
 			long = long[:10<<10]
 		}
 		for _, key := range [][]byte{long, []byte("k")} {
-			var refusal error
-			for created := 0; refusal == nil; created++ {
+			for created := 0; c.create(key) == nil; created++ {
 				if created*(len(key)+32<<10) > budgetBytes {
 					t.Fatalf("%d watchers were created", created)
 				}
-				next, err := c.watch(&pb.WatchCreateRequest{Key: key})
-				var r *pb.WatchResponse
-				if err == nil {
-					r, err = next()
-				}
-				refusal = rpctypes.Error(err)
-				if r.GetCanceled() {
-					refusal = errors.New(r.CancelReason)
-				}
-			}
-			if refusal.Error() != rpctypes.ErrTooManyRequests.Error() {
-				t.Errorf("the refusal is %v", refusal)
 			}
 		}
 		g.checkLimit()
+		refused := g.counted("grpc_server_handled_total", "bidi_stream", "Unavailable")
+		if refused != 2 {
+			t.Errorf("%d streams were refused", refused)
+		}
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -78,6 +79,8 @@ type budgeted struct {
 	release  chan struct{}
 	serving  atomic.Int64
 	ports    atomic.Int64
+	other    atomic.Int64 // the memory of the process apart from its clients
+	metrics  *prometheus.Registry
 
 	mu        sync.Mutex
 	revisions []*buspb.Revision // from revision 1
@@ -121,10 +124,14 @@ func (noMembers) Changed() <-chan struct{} { return nil }
 func (g *budgeted) start() {
 	log := slog.New(slog.DiscardHandler)
 	c := testConfig()
-	c.Edge = rpc.New(rpc.Config{Directory: noMembers{}, Metrics: rpc.NewMetrics(nil, false)})
-	g.budget = flow.NewBudget(budgetBytes, int64(c.MessageBytesMax), log)
+	g.metrics = prometheus.NewRegistry()
+	calls := rpc.NewMetrics(g.metrics, false)
+	c.Edge = rpc.New(rpc.Config{Directory: noMembers{}, Metrics: calls})
+	g.budget = flow.NewBudget(flow.Limits{
+		Process: budgetBytes, Share: budgetBytes, Unsent: budgetBytes, Message: int64(c.MessageBytesMax), Other: g.other.Load,
+	}, log)
 	e := &endpoint{Listener: numbered{socketLike{g.listener}, &g.ports}, secure: g.path.protocols != nil, plain: true, grpc: true, routes: apiRoutes}
-	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{BytesMax: budgetBytes, Budget: g.budget, Log: log}}
+	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{Budget: g.budget}}
 	certificate, err := transport.SelfCert(zap.NewNop(), g.t.TempDir(), []string{"localhost:1"}, 1)
 	g.must(err)
 	g.must(e.createPort(&certificate, l.unfinished, log))
@@ -151,13 +158,14 @@ func (g *budgeted) start() {
 	})
 	pb.RegisterWatchServer(s, g.hub)
 	api, err := httpapi.New(httpapi.Config{BodyBytesMax: 4 * mib, BodyObjectsMax: mib}, httpapi.Deps{
-		Conn: s.Conn(), Health: &health.Checks{}, Unsent: &flow.Unsent{BytesMax: mib}, NamesUsers: func() bool { return false },
+		Conn: s.Conn(), Health: &health.Checks{}, NamesUsers: func() bool { return false },
 	})
 	g.must(err)
 	routes := http.NewServeMux()
 	routes.Handle("/", api)
 	routes.Handle("/api/", console.New(console.Config{Writes: true, ValueBytesMax: mib}, console.Deps{Conn: s.Conn()}))
 	s.Route(routes, nil, nil)
+	calls.Expect(s.Services())
 	run(g.t, s)
 	ctx, cancel := context.WithCancel(context.Background())
 	g.t.Cleanup(cancel)
@@ -326,15 +334,24 @@ func (c *client) post(route string, m proto.Message) (io.ReadCloser, error) {
 		return response.Body, nil
 	}
 	defer response.Body.Close()
-	var failure struct {
-		Code    codes.Code
-		Message string
-	}
+	var failure jsonFailure
 	err = json.NewDecoder(response.Body).Decode(&failure)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", response.Status, err)
 	}
-	return nil, status.Error(failure.Code, failure.Message)
+	return nil, failure.status()
+}
+
+// jsonFailure is the body of an error. A stream that has begun wraps it in the field error.
+type jsonFailure struct {
+	Code    codes.Code
+	Message string
+	Error   json.RawMessage
+}
+
+func (f jsonFailure) status() error {
+	_ = json.Unmarshal(f.Error, &f) // fails unless the error is wrapped
+	return status.Error(f.Code, f.Message)
 }
 
 // postInSocket is post for a WebSocket. The gateway must read the whole request, even if it refuses it.
@@ -348,13 +365,10 @@ func (c *client) postInSocket(route string, text []byte) (io.ReadCloser, error) 
 	written := make(chan error, 1)
 	go func() { written <- conn.WriteMessage(websocket.TextMessage, text) }()
 	_, first, err := conn.ReadMessage()
-	var failure struct {
-		Code    codes.Code
-		Message string
-	}
+	var failure jsonFailure
 	err = errors.Join(<-written, err, json.Unmarshal(first, &failure))
 	if err == nil {
-		err = status.Error(failure.Code, failure.Message)
+		err = failure.status()
 	}
 	if err != nil {
 		conn.Close()

@@ -21,7 +21,7 @@ const (
 	streamWorkers = 512
 	bufferBytes   = 32 << 10
 	// The flow-control windows are fixed, because gRPC would otherwise measure them with a ping after every request.
-	// The budget determines those of gRPC's server, because the kernel may have to queue a whole window for each connection.
+	// The budget determines that of a stream.
 	connectionWindowBytes = 2 << 20
 	// handshakeMax limits the HTTP/2 handshake.
 	handshakeMax = 2 * time.Minute
@@ -44,7 +44,7 @@ func newGRPCServer(c Config, options ...grpc.ServerOption) *grpc.Server {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: c.KeepaliveInterval, Timeout: c.KeepaliveTimeout}),
 		grpc.WriteBufferSize(bufferBytes),
 		grpc.StaticStreamWindowSize(int32(c.budget.WindowBytes())),
-		grpc.StaticConnWindowSize(2*int32(c.budget.WindowBytes())),
+		grpc.StaticConnWindowSize(connectionWindowBytes),
 	)...)
 }
 

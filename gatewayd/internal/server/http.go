@@ -47,7 +47,7 @@ func (s *Server) Route(api, metrics, console http.Handler) {
 // only when a handler reads, so the requests that wait for a turn would otherwise stop those that have one. The window stays
 // far below the maximum, because net/http can credit the bytes of a refused stream twice, and panics beyond that maximum.
 func newAPIServer(h http.Handler, c Config) *http.Server {
-	window := int(min(max(c.budget.Usage().Limit, connectionWindowBytes), math.MaxInt32/2))
+	window := int(min(max(c.budget.ProcessBytes(), connectionWindowBytes), math.MaxInt32/2))
 	return &http.Server{
 		Handler: h, ReadHeaderTimeout: apiHeaderMax, ConnContext: listener.WithClientAddress, ErrorLog: log.New(io.Discard, "", 0),
 		HTTP2: &http.HTTP2Config{

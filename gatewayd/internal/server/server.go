@@ -57,6 +57,7 @@ type Server struct {
 // Such endpoints therefore get a gRPC server that accepts pings at any rate and sends none.
 func New(c Config, l *Listeners) (*Server, error) {
 	c.budget = l.Budget()
+	c.budget.OnRefusal = c.Edge.CountRefusal
 	self, err := newLoopback(c)
 	if err != nil {
 		return nil, err

@@ -123,8 +123,9 @@ func serveWith(t *testing.T, e *endpoint, unfinishedBytesMax int64, api http.Han
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{BytesMax: unfinishedBytesMax, Log: slog.New(slog.DiscardHandler)}}
-	err = e.createPort(&certificate, l.unfinished, l.unfinished.Log)
+	log := slog.New(slog.DiscardHandler)
+	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{Budget: flow.NewBudget(flow.Limits{Share: unfinishedBytesMax}, log)}}
+	err = e.createPort(&certificate, l.unfinished, log)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,6 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/console"
-	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 )
@@ -147,7 +146,7 @@ func TestUnreadConsoleResponseIsCounted(t *testing.T) {
 
 func newAPIWithoutBackend(t *testing.T) http.Handler {
 	api, err := httpapi.New(httpapi.Config{BodyBytesMax: 4 << 20, BodyObjectsMax: 1}, httpapi.Deps{
-		Health: &health.Checks{}, Unsent: &flow.Unsent{}, NamesUsers: func() bool { return false },
+		Health: &health.Checks{}, NamesUsers: func() bool { return false },
 		Metrics: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
 	})
 	if err != nil {

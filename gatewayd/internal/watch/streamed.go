@@ -69,11 +69,11 @@ func streamedResponse(w *watcher, revision int64, header mem.Buffer) response {
 
 // writeStreamed sends a streamed revision once the budget has room for what the store sends ahead of the client.
 func (s *stream) writeStreamed(h *Hub, r *streamed) error {
-	done, err := s.call.ReadAhead(s.rpc.Context(), int64(dial.StreamWindowBytes+2*h.cfg.RequestBytesMax))
+	defer s.call.EndReadAhead()
+	err := s.call.ReadAhead(s.rpc.Context(), int64(dial.StreamWindowBytes+2*h.cfg.RequestBytesMax))
 	if err != nil {
 		return err
 	}
-	defer done()
 	return s.sendStreamed(h, r)
 }
 

@@ -196,9 +196,7 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	if s.connection.bytes+w.bytes() > h.cfg.WatcherBytesMax {
 		return nil, reasonTooMany
 	}
-	if !s.call.Keep(w.bytes()) {
-		return nil, rpctypes.ErrTooManyRequests.Error()
-	}
+	s.call.Keep(w.bytes())
 	w.id = s.chooseID(r.WatchId)
 	w.idField = idField(w.id)
 	if w.next == 0 {

@@ -1,0 +1,107 @@
+package flow
+
+import (
+	"fmt"
+	"sync"
+	"time"
+
+	"google.golang.org/genproto/googleapis/api/annotations"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/services/dial"
+)
+
+// Estimates of memory, in bytes.
+const (
+	// callBytes covers a waiting call with its goroutine, and a request of up to includedRequestBytes. Once the handler has
+	// returned, it covers a response that is too small for a Claim.
+	callBytes            = 16 << 10
+	includedRequestBytes = 1 << 10
+	// deferredBytes covers a call that waits for admission.
+	deferredBytes = 8 << 10
+	// streamBytes covers the two goroutines of a watch or keep-alive stream, and its first watchers.
+	streamBytes          = 24 << 10
+	includedWatcherBytes = 4 << 10
+	// clientBytes covers a lock or an election, which has its own etcd client with a watch and a keep-alive stream.
+	clientBytes = 160 << 10
+	// jsonBytes and relayBytes are added for a call that passes through the HTTP server.
+	jsonBytes  = 32 << 10
+	relayBytes = 64 << 10
+	// opBytes covers a decoded operation of a transaction without its key and value.
+	opBytes = 256
+	// snapshotBytes covers what a store sends ahead of the client of a snapshot.
+	snapshotBytes = dial.StreamWindowBytes + 1<<20
+)
+
+// patience is how long a stream or a login waits for memory.
+const patience = 3 * settleTime
+
+// method describes how the calls of a method use memory, and how they are refused.
+type method struct {
+	kind         kind
+	bytes, level int64
+	// patience is how long a call waits for room before it is refused.
+	patience time.Duration
+	// manyRequests is true for a stream on which the client may send at any time, or never.
+	manyRequests bool
+	// election is true if the responses come from an etcd client of the gateway.
+	election bool
+	// essential is true if a small call can get the loneBonus.
+	essential bool
+	// retried is true if a refusal must not be final, because the client's watches or leases depend on the call.
+	retried bool
+}
+
+// methodOf returns the description of a gRPC method.
+func methodOf(name string) *method {
+	m, ok := methods[name]
+	if !ok {
+		return ordinaryMethod
+	}
+	return m
+}
+
+var (
+	ordinaryMethod = &method{kind: calls, bytes: callBytes, level: refuseLevel, essential: true}
+	electionMethod = &method{kind: streams, bytes: clientBytes, level: refuseLevel, patience: patience, election: true}
+	methods        = map[string]*method{
+		pb.Watch_Watch_FullMethodName: {kind: streams, bytes: streamBytes, level: refuseLevel, patience: patience, manyRequests: true, retried: true},
+		// A lease may expire while its stream waits, so the client must soon try another endpoint.
+		pb.Lease_LeaseKeepAlive_FullMethodName: {
+			kind: keepAlives, bytes: streamBytes, level: keepAliveLevel, patience: tickInterval, manyRequests: true, essential: true, retried: true,
+		},
+		// clientv3 logs in before each stream.
+		pb.Auth_Authenticate_FullMethodName:    {kind: calls, bytes: callBytes, level: refuseLevel, patience: patience, essential: true, retried: true},
+		pb.Maintenance_Snapshot_FullMethodName: {kind: calls, bytes: snapshotBytes, level: refuseLevel},
+		"/grpc.health.v1.Health/Watch":         {kind: streams, bytes: callBytes, level: refuseLevel},
+		"/v3lockpb.Lock/Lock":                  electionMethod,
+		"/v3electionpb.Election/Campaign":      electionMethod,
+		"/v3electionpb.Election/Observe":       electionMethod,
+	}
+)
+
+// routes maps the paths of the JSON API to their gRPC methods. The console's events are a watch stream.
+var routes = sync.OnceValue(func() map[string]string {
+	names := map[string]string{"/api/events": pb.Watch_Watch_FullMethodName}
+	protoregistry.GlobalFiles.RangeFiles(func(file protoreflect.FileDescriptor) bool {
+		for i := range file.Services().Len() {
+			service := file.Services().Get(i)
+			for j := range service.Methods().Len() {
+				m := service.Methods().Get(j)
+				rule, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
+				for _, binding := range append(rule.GetAdditionalBindings(), rule) {
+					names[binding.GetPost()] = fmt.Sprintf("/%s/%s", service.FullName(), m.Name())
+				}
+			}
+		}
+		return true
+	})
+	return names
+})
+
+// HasManyRequests reports whether the client of a JSON route may send further requests after the first.
+func HasManyRequests(path string) bool { return methodOf(routes()[path]).manyRequests }
