@@ -121,6 +121,11 @@ func (m *model) answer(r *etcdserverpb.RangeRequest, revision int64) *etcdserver
 	return resp
 }
 
+// recycled copies b to a buffer that store.ChunkPool overwrites at its release, even if b is short.
+func recycled(b []byte) []byte {
+	return append((*store.ChunkPool{}.Get(max(len(b), 1<<10)))[:0], b...)
+}
+
 // Read implements Reader.
 func (m *model) Read(_ context.Context, read *storepb.ReadRequest, _ store.Floor) (store.Result, error) {
 	m.reads.Add(1)
@@ -138,7 +143,7 @@ func (m *model) Read(_ context.Context, read *storepb.ReadRequest, _ store.Floor
 	if err == nil && m.between != nil {
 		err = m.between()
 	}
-	return store.Result{ReadResult: &storepb.ReadResult{Body: body}}, err
+	return store.Result{ReadResult: &storepb.ReadResult{Body: recycled(body)}}, err
 }
 
 // Scan implements Reader. It sends about a tenth of the keys in each chunk.
@@ -153,7 +158,7 @@ func (m *model) Scan(_ context.Context, req *storepb.ScanRequest, each func(*sto
 	m.sent.Add(int64(proto.Size(all)) + chunkBytes)
 	for kvs := range slices.Chunk(all.Kvs, 1+len(all.Kvs)/10) {
 		chunk, _ := proto.Marshal(&etcdserverpb.RangeResponse{Kvs: kvs})
-		err = each(&storepb.ScanChunk{Kvs: chunk})
+		err = each(&storepb.ScanChunk{Kvs: recycled(chunk)})
 		if err == nil && m.between != nil {
 			err = m.between()
 		}
