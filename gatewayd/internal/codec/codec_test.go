@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/services/store"
 )
 
 type putRequest = codec.Request[etcdserverpb.PutRequest, *etcdserverpb.PutRequest]
@@ -33,6 +34,36 @@ func TestRequestKeepsItsBytes(t *testing.T) {
 		clear(buf) // gRPC takes its buffers back
 		if !bytes.Equal(got.Raw, raw) || !proto.Equal(got.Message(), want) {
 			t.Fatalf("split at %d: %v, %x", at, got.Message(), got.Raw)
+		}
+	}
+}
+
+func TestRequestOutlivesItsOnlyFrame(t *testing.T) {
+	want := &etcdserverpb.PutRequest{Key: []byte("k"), Value: bytes.Repeat([]byte("v"), codec.SharedBytesMin)}
+	frame, err := proto.Marshal(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got putRequest
+	err = codec.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(frame)}, &got)
+	clear(frame)
+	if err != nil || !proto.Equal(got.Message(), want) {
+		t.Errorf("the request shares the memory of its frame: %v", err)
+	}
+}
+
+func TestOnlyASpentResponseIsReleasedAfterItsSend(t *testing.T) {
+	want := bytes.Repeat([]byte("v"), 8000)
+	for _, spent := range []bool{false, true} {
+		part := *store.ChunkPool{}.Get(len(want))
+		copy(part, want)
+		sent, err := codec.NewCodec().Marshal(&codec.Response{Parts: [][]byte{part}, Spent: spent})
+		if err != nil || !bytes.Equal(sent.Materialize(), want) {
+			t.Fatalf("spent %t: the queued message lacks its part: %v", spent, err)
+		}
+		sent.Free()
+		if released := !bytes.Equal(part, want); released != spent {
+			t.Errorf("spent %t: released %t", spent, released)
 		}
 	}
 }

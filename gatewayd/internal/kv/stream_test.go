@@ -68,7 +68,7 @@ func (s *fixedStore) Read(_ context.Context, read *storepb.ReadRequest, _ store.
 	if err != nil {
 		return store.Result{}, err
 	}
-	return store.Result{ReadResult: &storepb.ReadResult{Revision: 5, Body: ranged.AppendBody(nil)}}, nil
+	return store.Result{ReadResult: &storepb.ReadResult{Revision: 5, Body: store.EncodeRange(ranged)}}, nil
 }
 
 func (s *fixedStore) Scan(_ context.Context, req *storepb.ScanRequest, each func(*storepb.ScanChunk) error) error {
@@ -81,6 +81,7 @@ func (s *fixedStore) Scan(_ context.Context, req *storepb.ScanRequest, each func
 		s.asked = append(s.asked, req)
 		last.Revision = 9
 	}
+	last.Kvs = (*store.ChunkPool{}.Get(ranged.Size()))[:0]
 	for i := range ranged.Items {
 		last.Kvs = ranged.AppendItem(last.Kvs, &ranged.Items[i])
 	}
@@ -112,7 +113,10 @@ func cachedServer(t *testing.T) (*Server, *fixedStore) {
 	s := New(Config{RequestBytesMax: pageBytes}, Deps{Edge: edge, Reader: backend, Cache: c})
 	for attempt := 0; attempt == 0 || len(backend.asked) > 0; attempt++ {
 		backend.asked = nil
-		err := s.readChunks(t.Context(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}, store.Floor{}, func(*storepb.ScanChunk) error { return nil })
+		err := s.readChunks(t.Context(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}, store.Floor{}, func(c *storepb.ScanChunk) error {
+			store.ChunkPool{}.Put(new(c.Kvs)) // gRPC may release a chunk before SendMsg returns
+			return nil
+		})
 		if err != nil || attempt == 100 {
 			t.Fatalf("streams do not load the cache: %v", err)
 		}
