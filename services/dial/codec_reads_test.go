@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/dial"
@@ -71,6 +72,46 @@ func TestChunkIsReleasedOnlyAfterItsSend(t *testing.T) {
 	sent.Free()
 	if kvs[0] == 'a' {
 		t.Error("the key-values were not released")
+	}
+}
+
+func TestBodyIsReleasedOnlyAfterItsEncoding(t *testing.T) {
+	const size = 8000
+	body := *buffers.Pool{}.Get(size)
+	copy(body, filled('a', size))
+	other := &storepb.ReadResult{Body: filled('b', size)} // so the message cannot reuse the buffer of body
+	sent, err := dial.Codec().Marshal(&storepb.ReadResults{Results: []*storepb.ReadResult{{Body: body}, other}})
+	if err != nil || !bytes.Contains(sent.Materialize(), filled('a', size)) {
+		t.Fatalf("the queued message lacks the body: %v", err)
+	}
+	if body[0] == 'a' {
+		t.Error("the body was not released")
+	}
+}
+
+func TestReceiverCanReleaseTheKeyValues(t *testing.T) {
+	sent := readMessages(8000)
+	chunk, results := &storepb.ScanChunk{}, &storepb.ReadResults{}
+	transferInto(t, dial.Codec(), dial.Codec(), sent[1], chunk)
+	transferInto(t, dial.Codec(), dial.Codec(), sent[2], results)
+	for name, b := range map[string][]byte{"chunk": chunk.Kvs, "body": results.Results[1].Body} {
+		first := b[0]
+		buffers.Pool{}.Put(new(b))
+		if b[0] == first {
+			t.Errorf("the pool has ignored the %s", name)
+		}
+	}
+}
+
+// The events of a batch point into its encoding, and gateways keep them.
+func TestBatchOutlivesItsFrames(t *testing.T) {
+	for _, size := range []int{8 << 10, 40 << 10} { // one frame and several
+		want := &buspb.Batch{Revisions: []*buspb.Revision{{Revision: 2, Events: []*buspb.Event{{Key: []byte("k"), Kv: filled('a', size)}}}}}
+		got := &buspb.Batch{}
+		transferInto(t, dial.Codec(), dial.Codec(), want, got)
+		if !proto.Equal(got, want) {
+			t.Errorf("a batch with %d bytes was changed", size)
+		}
 	}
 }
 

@@ -36,11 +36,13 @@ func TestPoolLeavesOtherMemoryAlone(t *testing.T) {
 }
 
 func TestReleasedBufferIsPoisoned(t *testing.T) {
-	b := *Pool{}.Get(5000)
-	clear(b)
-	Pool{}.Put(new(b[:10]))
-	if bytes.Count(b, []byte{poison}) != len(b) {
-		t.Errorf("%d of %d bytes are poisoned", bytes.Count(b, []byte{poison}), len(b))
+	for _, length := range []int{5000, 5 << 10} { // the second is the capacity of a class
+		b := *Pool{}.Get(length)
+		clear(b)
+		Pool{}.Put(new(b[:10]))
+		if bytes.Count(b, []byte{poison}) != len(b) {
+			t.Errorf("%d of %d bytes are poisoned", bytes.Count(b, []byte{poison}), len(b))
+		}
 	}
 }
 
