@@ -297,11 +297,11 @@ func (s endingStream) Context() context.Context { return s.ctx }
 func TestStreamEndsWithTheStatusThatItsContextWasCancelledWith(t *testing.T) {
 	for _, cause := range []error{rpctypes.ErrGRPCNoLeader, nil} {
 		ends := make(chan context.CancelCauseFunc, 1)
-		w := newWorldWith(t, grpc.StreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+		w := newWorldWith(t, []grpc.ServerOption{grpc.StreamInterceptor(func(srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 			ctx, cancel := context.WithCancelCause(ss.Context())
 			ends <- cancel
 			return handler(srv, endingStream{ss, ctx})
-		}))
+		})})
 		w.publish()
 		c := w.client()
 		c.watch(key("a"))

@@ -62,7 +62,7 @@ func realClock() option        { return func(_ *watch.Config, d *watch.Deps) { d
 
 func newWorld(t testing.TB, options ...option) *world { return newWorldWith(t, nil, options...) }
 
-func newWorldWith(t testing.TB, extra grpc.ServerOption, options ...option) *world {
+func newWorldWith(t testing.TB, extra []grpc.ServerOption, options ...option) *world {
 	w := &world{t: t, store: newMemoryStore(), clock: new(clock.Manual), metrics: prometheus.NewRegistry()}
 	cfg := watch.DefaultConfig()
 	deps := watch.Deps{
@@ -80,11 +80,7 @@ func newWorldWith(t testing.TB, extra grpc.ServerOption, options ...option) *wor
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	w.ctx = ctx
 	listener := bufconn.Listen(1 << 16)
-	serverOptions := []grpc.ServerOption{grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(grpcproto.Name)})}
-	if extra != nil {
-		serverOptions = append(serverOptions, extra)
-	}
-	server := grpc.NewServer(serverOptions...)
+	server := grpc.NewServer(append(extra, grpc.ForceServerCodecV2(codec{encoding.GetCodecV2(grpcproto.Name)}))...)
 	pb.RegisterWatchServer(server, w.hub)
 	hubCtx, stopHub := context.WithCancel(context.Background())
 	hubEnded, served := make(chan struct{}), make(chan struct{})
