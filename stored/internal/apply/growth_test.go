@@ -135,6 +135,17 @@ func alternating(phases ...phase) phase {
 	return func(i int) *pb.RequestOp { return phases[i%len(phases)](i / len(phases)) }
 }
 
+// nested returns nested transactions with one operation of each phase.
+func nested(phases ...phase) phase {
+	return func(i int) *pb.RequestOp {
+		txn := &pb.TxnRequest{}
+		for _, op := range phases {
+			txn.Success = append(txn.Success, op(i))
+		}
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}
+	}
+}
+
 // mixes are transactions whose responses grow linearly with the number of operations.
 var mixes = map[string][]phase{
 	"puts":                       {puts("k", 0), puts("n", 0)},
@@ -167,6 +178,7 @@ var mixes = map[string][]phase{
 	"sparse range deletes and counts":     {sparse(shortDeletes), counts},
 	"sparse range deletes between counts": {alternating(sparse(shortDeletes), counts)},
 	"sparse empty counts and full counts": {deletes("k", 2), sparse(shortCounts), counts},
+	"nested gets and range deletes":       {nested(gets, shortDeletes)},
 
 	// A cold mix reads the row store, because the keyspace is not filled. A cleared mix finds the keys deleted.
 	"cold puts and counts":      {puts("n", 0), counts},
@@ -174,6 +186,9 @@ var mixes = map[string][]phase{
 	"cold cleared comparisons":  {comparing(olderRevision), absentComparisons},
 	"cold counts":               {laterCounts},
 	"cold counts after one put": {onePut, laterCounts},
+
+	"cold puts between counts":         {alternating(puts("k", 0), counts)},
+	"cold range deletes between pages": {alternating(shortDeletes, lists("k", 1))},
 }
 
 // TestMix applies one mix for a user who is not root, and builds the response.

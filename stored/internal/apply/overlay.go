@@ -83,7 +83,7 @@ func (o *overlay) putsWithin(changes []change, span kv.Span) []int {
 	return puts
 }
 
-// get returns the version of a key after some changes. If known is false, the version is that of the base.
+// get returns the version of a key after some changes. If known is false, the caller must read the key from the base.
 func (o *overlay) get(changes []change, key []byte) (it keyspace.Item, known bool) {
 	if len(changes)-o.indexed > scanMax {
 		o.index(changes)
@@ -100,8 +100,7 @@ func (o *overlay) get(changes []change, key []byte) (it keyspace.Item, known boo
 	if found {
 		return changes[put].item, true
 	}
-	next, found := o.hidden.next(string(key))
-	return it, found && next.Contains(key)
+	return it, o.hidden.contains(string(key))
 }
 
 // overlaid is a Source with some changes of a transaction laid over it. The base is the state before the transaction.
@@ -191,14 +190,17 @@ func (s *overlaid) countRemaining(span kv.Span) (sum int64, _ error) {
 	return sum, nil
 }
 
-// indexReplaced brings replaced and swept up to date, and invalidates the counts that change.
+// indexReplaced adds the new changes to replaced, swept and remaining. It subtracts a replaced key from its count,
+// because counting again may walk the row store. The number of keys in a sweep is unknown, so its counts become stale.
 func (s *overlaid) indexReplaced() {
 	for ; s.counted < len(s.over); s.counted++ {
 		switch c := &s.over[s.counted]; {
 		case c.prev.Exists():
-			span := kv.SpanOf(c.key, nil)
-			s.replaced.Set(span.Lo, s.counted)
-			s.remaining.invalidate(span)
+			key := string(c.key)
+			_, again := s.replaced.Set(key, s.counted)
+			if !again && !s.swept.contains(key) {
+				s.remaining.add(s.remaining.partOf(key), -1)
+			}
 		case c.sweep != nil:
 			for part, swept := range s.swept.parts(c.sweep.span) {
 				if !swept {

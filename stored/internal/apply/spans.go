@@ -27,6 +27,12 @@ func (s *spanSet) next(key string) (next kv.Span, found bool) {
 	return next, found
 }
 
+// contains reports whether a key is in the set.
+func (s *spanSet) contains(key string) bool {
+	next, found := s.next(key)
+	return found && next.Lo <= key
+}
+
 // add adds a span that is not empty, and merges it with the spans that it overlaps or touches.
 func (s *spanSet) add(span kv.Span) {
 	s.ends.Descend(span.Lo, func(lo, hi string) bool {

@@ -44,8 +44,8 @@ func (t *tally) partOf(key string) int {
 	return i - 1
 }
 
-// count returns the number of keys in a span. It calls direct for the stale parts within the span, and for the span's
-// two ends, which may be empty.
+// count returns the number of keys in a span. It adds up the parts within the span, after direct has counted the stale
+// ones. direct also counts the keys before the first and after the last of these parts.
 func (t *tally) count(span kv.Span, direct func(kv.Span) (int64, error)) (int64, error) {
 	from, _ := slices.BinarySearch(t.borders, span.Lo)
 	to := len(t.borders) - 1
@@ -62,10 +62,7 @@ func (t *tally) count(span kv.Span, direct func(kv.Span) (int64, error)) (int64,
 		if err != nil {
 			return 0, err
 		}
-		n -= t.before(i+1) - t.before(i)
-		for j := i + 1; j < len(t.sums); j += j & -j {
-			t.sums[j] += n
-		}
+		t.add(i, n-(t.before(i+1)-t.before(i)))
 		t.stale.Delete(i)
 	}
 	head, err := direct(kv.Span{Lo: span.Lo, Hi: t.borders[from]})
@@ -74,6 +71,13 @@ func (t *tally) count(span kv.Span, direct func(kv.Span) (int64, error)) (int64,
 	}
 	tail, err := direct(kv.Span{Lo: t.borders[to], Hi: span.Hi})
 	return head + t.before(to) - t.before(from) + tail, err
+}
+
+// add adds n to the count of a part. It ignores a part outside the borders.
+func (t *tally) add(part int, n int64) {
+	for i := part + 1; i > 0 && i < len(t.sums); i += i & -i {
+		t.sums[i] += n
+	}
 }
 
 // before returns the sum of the counts of the first n parts.
