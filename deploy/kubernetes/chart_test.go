@@ -19,10 +19,10 @@ func render(t *testing.T, values string) (text string, ok bool) {
 	return renderChart(t, "chart", values)
 }
 
-func renderChart(t *testing.T, chart, values string) (text string, ok bool) {
+func renderChart(t *testing.T, chart, values string, flags ...string) (text string, ok bool) {
 	t.Helper()
 	var messages strings.Builder
-	cmd := exec.CommandContext(t.Context(), "helm", "template", "db", chart, "--namespace=shop", "--values=-")
+	cmd := exec.CommandContext(t.Context(), "helm", append([]string{"template", "db", chart, "--namespace=shop", "--values=-"}, flags...)...)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(values), &messages
 	out, err := cmd.Output()
 	if err != nil {
@@ -83,6 +83,33 @@ func TestBadValuesAreRefused(t *testing.T) {
 	} {
 		if text, ok := render(t, values); ok || !strings.Contains(text, want) {
 			t.Errorf("%s: want an error with %q, got\n%.500s", values, want, text)
+		}
+	}
+}
+
+// TestChartRestartsOnMemoryResize covers every pod of the chart, on the oldest supported Kubernetes and on one that
+// resizes in place by default.
+func TestChartRestartsOnMemoryResize(t *testing.T) {
+	for _, version := range []string{"1.30.0", "1.33.0"} {
+		restarting := 0
+		for _, values := range []string{"gateways: {enabled: true}\nbackup: {enabled: true}", "migrate: {from: ['http://a:2379']}"} {
+			text, ok := renderChart(t, "chart", values, "--kube-version="+version)
+			if !ok {
+				t.Fatal(text)
+			}
+			for document := range strings.SplitSeq(text, "\n---\n") {
+				var object struct {
+					Metadata metav1.ObjectMeta
+					Spec     struct{ Template corev1.PodTemplateSpec }
+				}
+				if err := yaml.Unmarshal([]byte(document), &object); err != nil {
+					t.Fatal(err)
+				}
+				restarting += requireResizePolicy(t, object.Metadata.Name+" on "+version, &object.Spec.Template)
+			}
+		}
+		if restarting != 3 {
+			t.Errorf("on %s, %d containers restart, want the members of both releases and the gateways", version, restarting)
 		}
 	}
 }

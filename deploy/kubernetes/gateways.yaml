@@ -113,6 +113,10 @@ spec:
             requests:
               cpu: 500m
               memory: 512Mi
+          # The process reads its memory limit only at startup.
+          resizePolicy:
+            - {resourceName: cpu, restartPolicy: NotRequired}
+            - {resourceName: memory, restartPolicy: RestartContainer}
           volumeMounts:
             - {name: server, mountPath: /certs/server, readOnly: true}
             - {name: peer, mountPath: /certs/peer, readOnly: true}

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -129,6 +130,41 @@ func requireRestricted(t *testing.T, id string, pod *corev1.PodTemplateSpec) {
 			t.Errorf("%s: container %s can write its root file system", id, c.Name)
 		}
 	}
+}
+
+func TestManifestsRestartOnMemoryResize(t *testing.T) {
+	restarting := 0
+	for id, pod := range build(t).pods {
+		restarting += requireResizePolicy(t, id, pod)
+	}
+	if restarting != 2 {
+		t.Errorf("%d containers restart, want the members and the gateways", restarting)
+	}
+}
+
+// requireResizePolicy requires that a container with a memory budget restarts when its memory is resized, and that no
+// other resize restarts a container. It returns the number of containers with a budget.
+func requireResizePolicy(t *testing.T, id string, pod *corev1.PodTemplateSpec) (budgeted int) {
+	t.Helper()
+	for _, c := range pod.Spec.Containers {
+		var got, want []corev1.ResourceName
+		if c.Name == "member" || c.Name == "gateway" {
+			want = append(want, corev1.ResourceMemory)
+			budgeted++
+		}
+		for _, p := range c.ResizePolicy {
+			if p.RestartPolicy != corev1.NotRequired && p.RestartPolicy != corev1.RestartContainer {
+				t.Errorf("%s: container %s has the unknown policy %q", id, c.Name, p.RestartPolicy)
+			}
+			if p.RestartPolicy == corev1.RestartContainer {
+				got = append(got, p.ResourceName)
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: container %s restarts on a resize of %v, want %v", id, c.Name, got, want)
+		}
+	}
+	return budgeted
 }
 
 func compile(t *testing.T) string {

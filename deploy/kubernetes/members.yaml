@@ -177,6 +177,10 @@ spec:
             requests:
               cpu: 500m
               memory: 1Gi
+          # The process reads its memory limit only at startup.
+          resizePolicy:
+            - {resourceName: cpu, restartPolicy: NotRequired}
+            - {resourceName: memory, restartPolicy: RestartContainer}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: server, mountPath: /certs/server, readOnly: true}

@@ -30,6 +30,7 @@ compaction:
   retention: 1h # a duration or a number of revisions; 0 disables automatic compaction
 
 # These three values apply to the members. The memory budget is three quarters of the limit.
+# A member or a gateway restarts when its memory is resized in place, so resize one pod at a time.
 resources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 2Gi}

@@ -159,6 +159,17 @@ spec:
             preStop: {sleep: {seconds: 5}}
 {{- end -}}
 
+{{- /*
+For a container that takes its memory budget from its limit. A Job cannot use it, because Kubernetes refuses RestartContainer
+in a pod that never restarts. Every supported API server knows the field, and drops it if resizing in place is disabled.
+*/ -}}
+{{- define "quartet.resizePolicy" }}
+          # The process reads its memory limit only at startup.
+          resizePolicy:
+            - {resourceName: cpu, restartPolicy: NotRequired}
+            - {resourceName: memory, restartPolicy: RestartContainer}
+{{- end -}}
+
 {{- define "quartet.claim" -}}
 accessModes: [ReadWriteOnce]
 {{- with .storageClass }}

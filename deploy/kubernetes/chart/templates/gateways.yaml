@@ -34,6 +34,7 @@ spec:
             - {name: metrics, containerPort: 2381}
           {{- include "quartet.serving" . }}
           resources: {{- toYaml $gateways.resources | nindent 12 }}
+          {{- include "quartet.resizePolicy" . }}
           volumeMounts: {{- include "quartet.secretMounts" (list . "server" "peer") }}
       volumes: {{- include "quartet.secretVolumes" (list . "server" "peer") }}
 ---

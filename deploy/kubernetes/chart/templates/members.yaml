@@ -93,6 +93,7 @@ spec:
             - {name: metrics, containerPort: 2381}
           {{- include "quartet.serving" . }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
+          {{- include "quartet.resizePolicy" . }}
           volumeMounts:
             - {name: data, mountPath: /data}
             {{- include "quartet.secretMounts" (list . "server" "peer" "client") }}
