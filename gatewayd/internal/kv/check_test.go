@@ -195,7 +195,7 @@ func TestKindOfTransaction(t *testing.T) {
 
 // TestScreenLetsThroughWhatTheFlagAllows: all three lists at their bound, however high that is.
 func TestScreenLetsThroughWhatTheFlagAllows(t *testing.T) {
-	const opsMax = 20_000
+	const opsMax = 30_000
 	s := New(Config{TxnOpsMax: opsMax}, Deps{})
 	full := slices.Repeat(ops(put("k")), opsMax)
 	for compares, want := range map[int]error{opsMax: nil, opsMax + 1: rpctypes.ErrGRPCTooManyOps} {

@@ -20,10 +20,10 @@ import (
 	"github.com/quartet-kv/quartet/services/version"
 )
 
-// OpsInAllMax bounds the compares and operations of a transaction with all that are nested in it.
-// etcd's bound is on each way down, and lets hundreds of thousands through; each takes some hundred
-// bytes when decoded, and as few as two on the wire.
-func OpsInAllMax(txnOpsMax int) int { return max(1<<15, 3*txnOpsMax) }
+// OpsInAllMax limits the comparisons and operations of a transaction, including nested ones. etcd limits only each path
+// through the nesting, and so accepts hundreds of thousands. An operation takes some hundred bytes once it is decoded, but as
+// few as two in the request.
+func OpsInAllMax(txnOpsMax int) int { return max(1<<16, 3*txnOpsMax) }
 
 // screenTxn refuses too many operations before they are decoded. What is malformed is left to
 // the decoder, which gets no further than this does.
