@@ -49,9 +49,11 @@ func (c *Config) shares() shares {
 	}
 	// The default budget is not a limit, and so no reason to delay requests.
 	if c.MemoryBudget != 0 {
-		s.unsent = max(budget/3, mib)
 		s.waiting = min(s.waiting, budget/2)
 		s.inflight = min(s.inflight, max(budget/8, mib))
+	}
+	if c.MemoryLimit != 0 { // this limit disconnects clients, which a mere budget must not cause
+		s.unsent = max(cmp.Or(c.MemoryBudget, c.MemoryLimit)/3, mib)
 	}
 	if c.CacheBytes != FromBudget {
 		s.cache = c.CacheBytes
@@ -65,15 +67,10 @@ func (c *Config) shares() shares {
 	return s
 }
 
-// clientLimits returns the limits beyond which clients are refused or disconnected. A budget without a MemoryLimit is only
-// advice, and lowers none of them.
+// clientLimits returns the limits beyond which clients are refused or disconnected.
 func (c *Config) clientLimits() flow.Limits {
-	l := flow.Limits{
+	return flow.Limits{
 		Process: c.MemoryLimit, Share: cmp.Or(c.UnfinishedBytesMax, c.MemoryLimit/2, defaultUnfinishedBytes), Unsent: c.shares().unsent,
 		Message: int64(c.RequestBytesMax + requestOverheadBytes), Other: c.OtherMemory,
-	}
-	if c.MemoryLimit == 0 && c.UnsentBytesMax == FromBudget {
-		l.Unsent = defaultUnsentBytes
-	}
-	return l.Raised()
+	}.Raised()
 }

@@ -29,6 +29,7 @@ func TestSharesOfTheBudget(t *testing.T) {
 		if err := fs.Parse(c.args); err != nil {
 			t.Fatal(err)
 		}
+		cfg.MemoryLimit = cfg.MemoryBudget
 		if got := cfg.shares(); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}

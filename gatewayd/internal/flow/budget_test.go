@@ -126,7 +126,7 @@ func TestDeferredStreamsAreLimited(t *testing.T) {
 		for waiting < 10_000 && p.call(proxy, watch).begin(0) == nil {
 			waiting++
 		}
-		if waiting != 10*mib/deferredBytes {
+		if int64(waiting) != p.guarantee()/deferredBytes {
 			t.Errorf("%d streams wait", waiting)
 		}
 		err := p.call(&intake{}, watch).begin(0)
@@ -174,33 +174,38 @@ func TestStreamsReadAheadAsFarAsThereIsRoom(t *testing.T) {
 }
 
 // A connection whose streams nothing ends shows both limits: the pacing stops at a few streams, and gives up slowly.
-func TestStreamsOfNetHTTPArePacedDuringAnOverload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		wire := bytes.NewBufferString(http2.ClientPreface)
-		frames := http2.NewFramer(wire, nil)
-		for id := uint32(1); id < 200; id += 2 {
-			frames.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true})
-		}
-		server, client := net.Pipe()
-		go func() {
-			defer client.Close()
-			client.Write(wire.Bytes())
-		}()
-		u := &Unfinished{Budget: estimating()}
-		u.Budget.countRefusal()
-		c := &http2Conn{Conn: server, intake: &intake{limit: u}, in: listener.ClientFrames(), excessMax: excessStreamsMin, open: map[uint32]struct{}{}}
-		go func() {
-			for err := error(nil); err == nil; {
-				_, err = c.Read(make([]byte, 3))
+func TestStreamsOfNetHTTPArePaced(t *testing.T) {
+	const streams = 300
+	for overload, want := range map[bool]int64{false: excessStreams + 1, true: excessStreamsMin + 1} {
+		synctest.Test(t, func(t *testing.T) {
+			wire := bytes.NewBufferString(http2.ClientPreface)
+			frames := http2.NewFramer(wire, nil)
+			for i := range uint32(streams) {
+				frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndHeaders: true})
 			}
-		}()
-		time.Sleep(excessWaitMax / 2)
-		paced := c.excess()
-		time.Sleep(time.Minute)
-		if paced != excessStreamsMin+1 || c.excess() != 100 {
-			t.Errorf("%d streams were read at first, and %d in the end", paced, c.excess())
-		}
-	})
+			server, client := net.Pipe()
+			go func() {
+				defer client.Close()
+				client.Write(wire.Bytes())
+			}()
+			u := &Unfinished{Budget: estimating()}
+			if overload {
+				u.Budget.countRefusal()
+			}
+			c := &http2Conn{Conn: server, intake: &intake{limit: u}, in: listener.ClientFrames(), open: map[uint32]struct{}{}}
+			go func() {
+				for err := error(nil); err == nil; {
+					_, err = c.Read(make([]byte, 3))
+				}
+			}()
+			time.Sleep(excessWaitMax / 2)
+			paced := c.excess()
+			time.Sleep(time.Minute)
+			if paced != want || c.excess() != streams {
+				t.Errorf("%d streams were read at first, and %d in the end", paced, c.excess())
+			}
+		})
+	}
 }
 
 func TestLargeMessagesLeaveRoomForMediumOnes(t *testing.T) {

@@ -1,14 +1,13 @@
 // Package flow limits the memory that clients hold in a gateway.
 //
-//   - Budget is the one account for all clients of a process with a memory budget. Each gRPC call and JSON request is a
-//     Call in it, from its headers until its response has left. The Call covers the request, the watchers of a stream and
-//     the messages that the client has not read. Without room, work waits or is refused.
-//   - Unsent counts large responses that clients have not read. A handler takes a Claim for each response, and waits for
-//     room. Its total is part of the Budget.
-//   - Unfinished counts requests that clients have not finished sending. It also applies without a Budget.
+//   - Budget is the one account for all clients. Each gRPC call and JSON request is a Call in it, from its headers until its
+//     response has left. The Call covers the request, the watchers of a stream and the messages that the client has not read.
+//     When the measured memory of the process nears its budget, work waits or is refused.
+//   - A handler takes a Claim for each large response, and waits for room. That also applies without a memory budget.
+//   - Unfinished counts requests that clients have not finished sending. It also applies without a memory budget.
 //
-// All three close connections as a last resort, because gRPC and net/http cannot drop what they have buffered. The package
-// admission has another job: it shares the cluster's capacity among complete requests, and closes nothing.
+// Budget and Unfinished close connections as a last resort, because gRPC and net/http cannot drop what they have buffered.
+// The package admission has another job: it shares the cluster's capacity among complete requests, and closes nothing.
 //
 // # The waits of a request
 //
@@ -25,8 +24,9 @@
 //	the HTTP/2 handshake of gRPC              server.newGRPCServer        2 min
 //	a stream, with --max-concurrent-streams   the client                  none
 //	an HTTP/1 header                          server.newAPIServer         5 min; 30 s on other HTTP listeners
+//	memory, for a stream, a lock or a login   Call.awaitAdmission         3 to 12 s; 0.5 to 2 s for keep-alives
 //	a turn, for a request above the window    Call.awaitRequest           5 min
-//	the next stream of net/http's HTTP/2      http2Conn.awaitExcess       1 s without progress, after a refusal
+//	the next stream of net/http's HTTP/2      http2Conn.awaitExcess       1 s without progress
 //	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
 //	a turn and a slot, in the console         console.inSlots             2.5 s
 //	the gRPC handler, for a JSON stream       AwaitHandler                none; 64 requests may be on their way
@@ -59,7 +59,7 @@
 //	a cache that is behind the read index     cache                       10 ms, then a store serves the read
 //	the store                                 rpc.Edge.WhileServable      none while a store can serve it; else 1 to 2 request timeouts
 //	one of the connection's 8 RangeStreams    kv.Server.streamChunks      5 min
-//	room for a RangeStream, with a Budget     Claim.Wait                  5 min
+//	memory for a RangeStream                  Call.ReadAhead              5 min
 //	admission of a scan, or of each chunk     kv.Server.admit             5 min
 //	the chunks of a scan                      kv.Server.scanChunks        the same as for the store
 //	room for the response                     Claim.Wait                  5 min, then the read starts again
@@ -69,6 +69,7 @@
 //	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
 //	a stream's next request, for its client   Call.awaitReader            only without any room; the Budget closes stalled connections
 //	a relayed stream, for window updates      listener.duplex             5 s for clientv3's watches, otherwise none
+//	a new watcher, for memory                 Call.awaitWatcher           3 to 12 s
 //	a new watcher, for the first revision     rpc.Edge.FirstRevision      as for a read's store; 3 election timeouts without a leader
 //	a watcher, for room for its events        watch.Hub.feedStarved       none; the Budget closes stalled connections
 //	a revision that does not fit in memory    Call.ReadAhead              none; the Budget closes stalled connections

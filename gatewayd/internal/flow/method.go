@@ -30,7 +30,7 @@ const (
 	clientBytes = 160 << 10
 	// jsonBytes and relayBytes are added for a call that passes through the HTTP server.
 	jsonBytes  = 32 << 10
-	relayBytes = 64 << 10
+	relayBytes = 56 << 10
 	// opBytes covers a decoded operation of a transaction without its key and value.
 	opBytes = 256
 	// snapshotBytes covers what a store sends ahead of the client of a snapshot.

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 const (
@@ -19,6 +21,8 @@ const (
 	relayAttemptsMax = 3
 	// settleTime delays the response to a refused call; see settleRefused.
 	settleTime = time.Millisecond
+	// streamBufferBytes is a quarter of the buffer in which httputil copies other responses.
+	streamBufferBytes = 8 << 10
 	// grpcContentType is the prefix of the content types of gRPC calls.
 	grpcContentType = "application/grpc"
 )
@@ -63,6 +67,9 @@ func (p *Port) Relay(s *http.Server) {
 		}
 		// A failure becomes status 502, which gRPC clients report as Unavailable.
 		proxy := httputil.ReverseProxy{Transport: r, Rewrite: rewrite, ModifyResponse: r.forwardGoAway, ErrorLog: quiet}
+		if req.URL.Path == pb.Watch_Watch_FullMethodName || req.URL.Path == pb.Lease_LeaseKeepAlive_FullMethodName {
+			proxy.BufferPool = streamBuffers{}
+		}
 		if isWatchOfClientv3(req) {
 			call := &duplex{ResponseWriter: w, ReadCloser: req.Body, windowBytes: window}
 			req.Body = call
@@ -74,6 +81,12 @@ func (p *Port) Relay(s *http.Server) {
 		}
 	})
 }
+
+// streamBuffers is the httputil.BufferPool of the streams that are mostly idle. Each holds its buffer for as long as it is open.
+type streamBuffers struct{}
+
+func (streamBuffers) Get() []byte { return make([]byte, streamBufferBytes) }
+func (streamBuffers) Put([]byte)  {}
 
 // settleRefused lets net/http finish with the request of a call that has ended without a message. net/http closes the whole
 // connection if it learns of a read of the body while it writes the end of the stream, and more of the body is unread.

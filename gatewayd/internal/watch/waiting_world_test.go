@@ -61,7 +61,8 @@ type gateway struct {
 }
 
 func newGateway(t *testing.T, options ...option) *gateway {
-	g := &gateway{notes: &notes{}, budget: flow.NewBudget(budgetBytes, 2<<20, slog.New(slog.DiscardHandler))}
+	limits := flow.Limits{Process: budgetBytes, Share: budgetBytes, Message: 2 << 20, Other: func() int64 { return 0 }}
+	g := &gateway{notes: &notes{}, budget: flow.NewBudget(limits, slog.New(slog.DiscardHandler))}
 	g.calls = make(chan *flow.Call, 1)
 	count := func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 		return g.budget.ServeStream(stream, func(counted grpc.ServerStream) error {
