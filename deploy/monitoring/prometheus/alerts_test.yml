@@ -91,6 +91,20 @@ tests:
               summary: Gateway g has a weaker --client-crl-file than other endpoints
               action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
       - {eval_time: 16m, alertname: QuartetWeakerGuard}
+  - name: a gateway refuses clients for a moment
+    interval: 10s
+    input_series:
+      - {series: 'quartet_gatewayd_findings{instance="a", severity="ticket", kind="memory", subject="memory of gateway g"}', values: '_x6 1x2 stale'}
+    alert_rule_test:
+      - {eval_time: 30s, alertname: QuartetShortOfMemory}
+      - eval_time: 5m
+        alertname: QuartetShortOfMemory
+        exp_alerts:
+          - exp_labels: {severity: ticket, subject: memory of gateway g}
+            exp_annotations:
+              summary: Clients were refused or disconnected for lack of memory of gateway g
+              action: Raise the container's memory limit or --memory-budget, or add gateways. The gateway's log names the limit and the clients.
+      - {eval_time: 12m, alertname: QuartetShortOfMemory}
   - name: two of three compact members are down
     interval: 10s
     input_series:

@@ -19,7 +19,7 @@ groups:
           action: Run `quartet status` with the endpoints of all members and gateways. That gateway may only be cut off from a cluster that serves.
       - alert: QuartetDegraded
         # The excluded kinds have their own alerts.
-        expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"outage|joining"})
+        expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"outage|joining|memory"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -199,6 +199,13 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} writes at {{ $labels.instance }} ended with an unknown outcome"
           action: Look for stores that restarted or fell behind at that time. Clients must read the keys to find out whether their writes were applied.
+      - alert: QuartetShortOfMemory
+        # The findings also cover gateways that are not scraped.
+        expr: group by (cluster, quartet, subject) (max_over_time(quartet_gatewayd_findings{kind="memory"}[10m]))
+        labels: {severity: ticket}
+        annotations:
+          summary: "Clients were refused or disconnected for lack of {{ $labels.subject }}"
+          action: Raise the container's memory limit or --memory-budget, or add gateways. The gateway's log names the limit and the clients.
       - alert: QuartetFailedCalls
         expr: |
           sum by (cluster, quartet, instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
