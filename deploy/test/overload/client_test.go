@@ -91,7 +91,11 @@ type grpcClient struct{ *grpc.ClientConn }
 func (r *run) newGRPCClient() client {
 	security := insecure.NewCredentials()
 	if r.tls != nil {
-		security = credentials.NewTLS(r.tls)
+		config := r.tls.Clone()
+		if r.shape.proxy {
+			config.NextProtos = []string{"h2", "http/1.1"}
+		}
+		security = credentials.NewTLS(config)
 	}
 	conn, err := grpc.NewClient("passthrough:///"+r.address, grpc.WithTransportCredentials(security), grpc.WithContextDialer(dial),
 		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(16<<20),

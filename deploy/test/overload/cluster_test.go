@@ -17,11 +17,17 @@ import (
 // target is a kind of server under test.
 type target struct {
 	name, process string
-	limit         int // of its cgroup, in bytes
-	percent       int // of the calls and connections in the table
+	limit         int  // of its cgroup, in bytes
+	percent       int  // of the calls and connections in the table
+	full          bool // its caches are filled before the load
 }
 
-var targets = []target{{"member", "m1", 256 << 20, 100}, {"gateway", "gatewayd", 128 << 20, 40}}
+var targets = []target{
+	{"member", "m1", 256 << 20, 100, false},
+	{"gateway", "gatewayd", 128 << 20, 40, false},
+	{"full-member", "m1", 256 << 20, 100, true},
+	{"full-gateway", "gatewayd", 128 << 20, 40, true},
+}
 
 // server is a cluster with one process in a cgroup.
 type server struct {

@@ -1,4 +1,5 @@
-// Package overload tests that honest clients cannot exhaust the memory of a server.
+// Package overload tests that honest clients cannot exhaust the memory of a server, and that its protection leaves
+// ordinary loads alone.
 //
 // TestOverload runs one table of loads on a member in a memory cgroup of 256 MiB, and on a separate gateway in a cgroup
 // of 128 MiB. Both take their budget from the cgroup. Each run has its own cluster, and checks the following:
@@ -7,6 +8,8 @@
 //   - Each call succeeds, keeps waiting or gets "too many requests". A client that does not read may be disconnected.
 //   - While the cluster has a quorum, other clients can put and get small keys and renew a lease.
 //   - After the load, the server accepts a large put and serves a new watch.
+//
+// TestOrdinaryLoads runs a second table in the same way. There, the server must refuse and disconnect nobody.
 //
 // A subtest is named LOAD/TARGET/SHAPE. The test needs the permission to create a cgroup. QUARTET_BINARY names a program
 // to use instead of building one.

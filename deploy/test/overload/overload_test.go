@@ -39,11 +39,13 @@ const (
 type shape struct {
 	name               string
 	json, many, socket bool
+	proxy              bool // the connections offer HTTP/1.1 in their TLS handshake
 }
 
 var shapes = []shape{
 	{name: "grpc-conns", many: true},
 	{name: "grpc-streams"},
+	{name: "grpc-proxy", proxy: true},
 	{name: "json-conns", json: true, many: true},
 	{name: "json-streams", json: true},
 	{name: "json-sockets", json: true, many: true, socket: true},
@@ -57,13 +59,10 @@ func TestOverload(t *testing.T) {
 			for _, tg := range targets {
 				t.Run(tg.name, func(t *testing.T) {
 					for _, sh := range shapes {
-						if !strings.Contains(sh.name, row.only) {
+						if !strings.Contains(sh.name, row.only) || (tg.full && !strings.HasSuffix(sh.name, "-conns")) {
 							continue
 						}
-						t.Run(sh.name, func(t *testing.T) {
-							s := startServer(t, binaries, tg, row.outage, sh.json && !sh.many)
-							(&run{t: t, server: s, row: row, target: tg, shape: sh, outcomes: map[string]int{}}).execute()
-						})
+						t.Run(sh.name, func(t *testing.T) { newRun(t, binaries, row, tg, sh).execute() })
 					}
 				})
 			}
@@ -91,6 +90,12 @@ type run struct {
 	outcomes map[string]int // calls by outcome; an unexpected error counts under its text
 }
 
+// newRun starts the cluster of a run.
+func newRun(t *testing.T, binaries *harness.Binaries, row row, tg target, sh shape) *run {
+	s := startServer(t, binaries, tg, row.outage, sh.proxy || (sh.json && !sh.many))
+	return &run{t: t, server: s, row: row, target: tg, shape: sh, outcomes: map[string]int{}}
+}
+
 func (r *run) execute() {
 	ctx, cancel := context.WithCancel(r.t.Context())
 	r.ctx = ctx
@@ -110,6 +115,9 @@ func (r *run) execute() {
 	r.eventually("start", func(ctx context.Context) error { return call(ctx, r.admin, smallGet, nil) }, func(error) bool { return true })
 	if !regexp.MustCompile(`source\W+cgroup`).MatchString(r.Log(r.target.process)) {
 		r.t.Fatalf("the server did not take its budget from the cgroup:\n%s", r.Log(r.target.process))
+	}
+	if r.target.full {
+		r.fillCaches()
 	}
 	var actions []action
 	for _, l := range r.row.loads {
@@ -154,6 +162,9 @@ func (r *run) execute() {
 	r.awaitZero("calls that must finish", &unfinished)
 	stopEarly()
 	stopLate()
+	if r.row.ordinary {
+		r.checkUntouched()
+	}
 	endLoad()
 	r.awaitZero("canceled calls", &running)
 	r.checkRecovery()
@@ -163,7 +174,12 @@ func (r *run) execute() {
 func (r *run) callers(ctx context.Context, l load, thaw <-chan struct{}) (all []*caller) {
 	calls := l.calls * r.target.percent / 100 / len(r.row.loads)
 	connections := fewConnections
-	if r.shape.many {
+	switch {
+	case r.shape.proxy:
+		connections = 1
+	case r.row.ordinary:
+		connections = calls
+	case r.shape.many:
 		connections = min(calls, manyConnections*r.target.percent/100/len(r.row.loads))
 	}
 	newClient := r.newGRPCClient
@@ -183,7 +199,7 @@ func (r *run) callers(ctx context.Context, l load, thaw <-chan struct{}) (all []
 		} else {
 			c.client = all[i%connections].client
 		}
-		if l.finishEvery > 0 && i%connections%l.finishEvery == 0 {
+		if l.finishEvery > 0 && i%max(connections, fewConnections)%l.finishEvery == 0 {
 			c.thaw = thaw
 		}
 		all = append(all, c)
@@ -281,7 +297,11 @@ func outcome(err error, canceled, frozen, outage bool) string {
 	return "error: " + addresses.ReplaceAllString(err.Error(), "ADDRESS")
 }
 
-func isRefusal(err error) bool { return errors.Is(err, errs.ErrRequestTooManyRequests) }
+// isRefusal reports whether err refuses a call for lack of memory. Streams and logins have an error on which clientv3 retries.
+func isRefusal(err error) bool {
+	return errors.Is(err, errs.ErrRequestTooManyRequests) ||
+		(status.Code(err) == codes.Unavailable && strings.Contains(err.Error(), "quartet: too many requests"))
+}
 
 func isDisconnect(err error) bool {
 	return status.Code(err) == codes.Unavailable && !strings.Contains(err.Error(), "etcdserver: ")

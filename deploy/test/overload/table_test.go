@@ -57,8 +57,8 @@ func table() []row {
 			finite(60_000, memberList.with(&pb.MemberListRequest{Linearizable: true})),
 		}},
 
-		{name: "locks", loads: one(contenders(lockRequest))},
-		{name: "campaigns", loads: one(contenders(campaignRequest))},
+		{name: "locks", loads: one(contenders(30_000, lockRequest))},
+		{name: "campaigns", loads: one(contenders(30_000, campaignRequest))},
 		{name: "observers", loads: one(observers())},
 		{name: "logins", loads: one(logins())},
 
@@ -76,7 +76,7 @@ func table() []row {
 		{name: "console-puts", loads: one(consolePuts()), only: "json-conns"},
 
 		// Each load of a row has an equal share of its calls.
-		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(lockRequest)}},
+		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(30_000, lockRequest)}},
 	}
 }
 
@@ -85,6 +85,8 @@ type row struct {
 	loads  []load
 	outage bool   // two of three members are frozen while the loads arrive
 	only   string // a part of the names of the shapes that the row supports
+	// ordinary is true if the server must refuse and disconnect nobody. Each client then has its own connection, or the proxy's.
+	ordinary bool
 }
 
 // load is many concurrent calls of one kind.
@@ -184,8 +186,7 @@ func keepAliveStreams() load {
 }
 
 // contenders is calls with a lease each, which wait for 50 locks or elections that nobody releases.
-func contenders(newRequest func(name []byte, lease int64) request) load {
-	const calls = 30_000
+func contenders(calls int, newRequest func(name []byte, lease int64) request) load {
 	return load{calls: calls, prepare: func(r *run) action {
 		r.grantLeases(calls * r.target.percent / 100 / len(r.row.loads))
 		return func(c *caller) error { return c.call(newRequest(name("contended", c.index%50), int64(c.index+1))) }
@@ -230,7 +231,7 @@ func logins() load {
 // unread is calls whose clients never read the response. The store has the given number of keys of 100 KB.
 func unread(calls, keys int, req request) load {
 	return load{calls: calls, frozen: true, prepare: func(r *run) action {
-		r.fill(keys, 100e3, func(i int) request { return put.with(&pb.PutRequest{Key: name("data", i), Value: value(100e3)}) })
+		r.fillData(keys)
 		return func(c *caller) error {
 			_, err := c.open(c.ctx, req)
 			if err != nil {
@@ -286,6 +287,11 @@ func (r *run) fill(n, size int, newRequest func(i int) request) {
 		group.Go(func() error { return call(ctx, r.admin, newRequest(i), nil) })
 	}
 	check(r.t, group.Wait())
+}
+
+// fillData writes keys of 100 KB below data/.
+func (r *run) fillData(keys int) {
+	r.fill(keys, 100e3, func(i int) request { return put.with(&pb.PutRequest{Key: name("data", i), Value: value(100e3)}) })
 }
 
 // grantLeases grants the leases with the IDs 1 to n.

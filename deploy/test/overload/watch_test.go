@@ -2,17 +2,12 @@ package overload
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
-
-	"github.com/quartet-kv/quartet/services/errs"
 )
 
 // stalledInHistory is watchers that start at different versions of one key, and read nothing. The watchers of every
@@ -119,23 +114,11 @@ func idleWatchers(streams, each int) load {
 		req := watch.with(creations...)
 		return func(c *caller) error {
 			receive, err := c.open(c.ctx, req)
-			if err != nil {
-				return err
-			}
-			var refusal error
-			for {
+			for err == nil {
+				c.progress.Add(1)
 				_, err = receiveEvents(receive)
-				switch {
-				case err == nil:
-					c.progress.Add(1)
-				case errors.Is(err, errWatcherRefused): // the stream keeps its other watchers
-					refusal = err
-				case refusal != nil && c.ctx.Err() != nil:
-					return refusal
-				default:
-					return err
-				}
 			}
+			return err
 		}
 	}}
 }
@@ -145,18 +128,12 @@ func create(key []byte, revision int64) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: creation}}
 }
 
-// errWatcherRefused is the refusal of one watcher on a stream that stays open.
-var errWatcherRefused = fmt.Errorf("a watcher was canceled: %w", errs.ErrRequestTooManyRequests)
-
 // receiveEvents reads one response of a watch stream. A canceled watcher is an error.
 func receiveEvents(receive receiver) ([]*mvccpb.Event, error) {
 	var response pb.WatchResponse
 	err := receive(&response)
-	switch {
-	case err != nil || !response.Canceled:
+	if err != nil || !response.Canceled {
 		return response.Events, err
-	case response.Created && strings.Contains(response.CancelReason, rpctypes.ErrTooManyRequests.Error()):
-		return nil, errWatcherRefused
 	}
 	return nil, fmt.Errorf("a watcher was canceled: %q", response.CancelReason)
 }
