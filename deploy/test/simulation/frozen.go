@@ -28,13 +28,8 @@ const (
 	freezeAfterBytes = 32 * kib
 	// completesWithin limits a request beside frozen clients. It is far below the time for which a gateway delays a read.
 	completesWithin = time.Minute
-	// backlogCalls is more than the gateway's smallest budget would hold at 16 KiB for each call.
+	// backlogCalls is a backlog of one connection that the smallest budget admits beside the frozen clients.
 	backlogCalls = 600
-	// guaranteedCalls is how many calls of one connection the smallest share of the clients admits beside the frozen clients.
-	// Calls may always take 8 MiB, of which those clients hold up to 1.1 MiB. One connection gets four fifths of the rest.
-	guaranteedCalls = 320
-	// floodStreams is more watch streams than the smallest budget admits.
-	floodStreams = 700
 	// largeRequests are more than have a turn at once with the smallest budget.
 	largeRequests     = 12
 	largeRequestBytes = mib
@@ -75,24 +70,13 @@ func (o *operator) checkFrozenClients() {
 	for name, call := range calls {
 		complete(name, func(ctx context.Context) error { return call(ctx, healthy) })
 	}
-	backlog := guaranteedCalls
-	if o.settings.UnfinishedBytes > 64*mib {
-		backlog = backlogCalls
-	}
-	for range backlog {
+	for range backlogCalls {
 		complete("small list", func(ctx context.Context) error { return calls["small list"](ctx, healthy) })
 	}
 	complete("watch", func(ctx context.Context) error { return o.watchFrozenKeys(ctx, o.connect(m, math.MaxInt)) })
 	complete("JSON get", func(ctx context.Context) error { return o.getJSON(ctx, m) })
 	running.Wait()
 
-	flood := o.connect(m, math.MaxInt)
-	defer flood.Close()
-	if o.r.IntN(4) == 0 {
-		for range floodStreams {
-			_, _ = pb.NewWatchClient(flood).Watch(context.Background()) // the gateway may refuse it
-		}
-	}
 	large := &pb.RangeRequest{Key: []byte(frozenPrefixEnd), RangeEnd: append([]byte(frozenPrefixEnd), make([]byte, largeRequestBytes)...)}
 	for range largeRequests {
 		complete("large request", func(ctx context.Context) error {

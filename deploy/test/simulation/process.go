@@ -137,6 +137,7 @@ func (p *process) runGateway(dialer dial.Dialer) error {
 		c.Member = m.member.name
 	}
 	w.settings.configureGateway(&c)
+	w.limitMemory(&c)
 	w.configureAuth(&c)
 	c.StalenessMax, c.Inherit = w.settings.Staleness, w.settings.Inherit
 	deps := gatewayd.Deps{Log: p.log, Dialer: slowDialer{dialer, w}, Network: p.sockets}
@@ -201,6 +202,7 @@ func (p *process) memberConfig() assembly.Config {
 		})
 	}
 	m.world.settings.configureMember(&c)
+	m.world.limitMemory(c.Gateway)
 	m.world.configureAuth(c.Gateway)
 	if m.store.lowQuotas.Load() > 0 {
 		c.Store.QuotaBytes = m.world.settings.QuotaBytes

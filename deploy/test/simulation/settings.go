@@ -82,8 +82,10 @@ type settings struct {
 	// WatchRingBytes also limits the batches that a store keeps for gateways that connect later.
 	WatchRingBytes int
 	UnsentBytes    int64
-	// UnfinishedBytes is the clients' share of a gateway's memory. The gateway raises a small value to its minimum.
+	// UnfinishedBytes is half of a gateway's memory. The gateway raises a small value to its minimum.
 	UnfinishedBytes int64
+	// Cramped leaves so little memory during the faults that events and large responses get only what they are guaranteed.
+	Cramped bool
 
 	// WALDir gives compact members a second directory, which they use as --wal-dir.
 	WALDir bool
@@ -171,6 +173,7 @@ func (s *settings) extend(r *rand.Rand) {
 	}
 	s.chooseLimits(r)
 	s.CompressesBus = r.IntN(2) == 0
+	s.Cramped = r.IntN(4) == 0
 }
 
 // chooseLimits draws the disk of the Raft log, its limits and the bounds.

@@ -65,6 +65,8 @@ type world struct {
 	feed     *bustest.Fault
 	// machines can run members, and gateways run separate gateways.
 	machines, gateways []*machine
+	// otherMemory is what the process of each gateway needs apart from its clients.
+	otherMemory atomic.Int64
 	// members are the machines that the operator wants in the cluster.
 	members atomic.Pointer[[]*machine]
 	// focus is the machine on which the operator has worked last. Faults prefer it, so they strike during repairs.
@@ -186,13 +188,18 @@ func (w *world) operate() {
 	w.startMonitors()
 	go w.writeBallast(w.random(2))
 	go w.readBallast(w.random(-2))
+	if w.settings.Cramped {
+		w.otherMemory.Store(w.settings.memoryLimit() / 4 * 3)
+	}
 	for round := range rounds {
 		o.runRound(round)
 	}
+	w.otherMemory.Store(0)
 	o.checkPasswordChange()
 	o.checkLessorsWithoutQuorum()
 	o.checkHandover()
 	o.checkFrozenClients()
+	o.checkShortage()
 	o.checkKeyReplacement()
 }
 
