@@ -53,7 +53,7 @@ func (c *Config) shares() shares {
 		s.inflight = min(s.inflight, max(budget/8, mib))
 	}
 	if c.MemoryLimit != 0 { // this limit disconnects clients, which a mere budget must not cause
-		s.unsent = max(cmp.Or(c.MemoryBudget, c.MemoryLimit)/3, mib)
+		s.unsent = max(c.MemoryLimit/3, mib)
 	}
 	if c.CacheBytes != FromBudget {
 		s.cache = c.CacheBytes
@@ -67,10 +67,13 @@ func (c *Config) shares() shares {
 	return s
 }
 
-// clientLimits returns the limits beyond which clients are refused or disconnected.
+// clientLimits returns the limits beyond which clients are refused or disconnected. They have room for a useful number of
+// calls, and for the largest request in JSON.
 func (c *Config) clientLimits() flow.Limits {
-	return flow.Limits{
-		Process: c.MemoryLimit, Share: cmp.Or(c.UnfinishedBytesMax, c.MemoryLimit/2, defaultUnfinishedBytes), Unsent: c.shares().unsent,
-		Message: int64(c.RequestBytesMax + requestOverheadBytes), Other: c.OtherMemory,
-	}.Raised()
+	l := flow.Limits{Unsent: c.shares().unsent, Message: int64(c.RequestBytesMax + requestOverheadBytes), Other: c.OtherMemory}
+	l.Share = max(cmp.Or(c.UnfinishedBytesMax, c.MemoryLimit/2, defaultUnfinishedBytes), MemoryBudgetMin, 6*l.Message)
+	if c.MemoryLimit != 0 {
+		l.Process = max(c.MemoryLimit, 2*MemoryBudgetMin)
+	}
+	return l
 }

@@ -50,3 +50,14 @@ func TestOnlyALimitLowersTheLimitsOnClients(t *testing.T) {
 		t.Errorf("with a limit: %+v", limited)
 	}
 }
+
+func TestLargestRequestFitsInEveryLimit(t *testing.T) {
+	const request = 32 << 20
+	cfg := DefaultConfig()
+	cfg.MemoryLimit = 1
+	cfg.RequestBytesMax = request
+	limits := cfg.clientLimits()
+	if limits.Share < 4*request || limits.Process < MemoryBudgetMin {
+		t.Errorf("the limits %+v are less than the request takes in JSON", limits)
+	}
+}

@@ -16,6 +16,7 @@
 package budget
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -84,16 +85,10 @@ func (p Policy) apply(flag int64, cgroupLimit func() (uint64, error), log *slog.
 func Limit(flag int64) int64 { return limit(flag, memlimit.FromCgroup) }
 
 func limit(flag int64, cgroupLimit func() (uint64, error)) int64 {
-	bytes, err := cgroupLimit()
-	if flag != 0 || err != nil {
-		return flag
-	}
-	return withinCgroup(bytes)
+	bytes, _ := cgroupLimit() // it is 0 after an error, which Apply logs
+	// The last quarter is for the program's code, socket buffers and the page cache.
+	return cmp.Or(flag, int64(min(bytes, math.MaxInt64)/4*3))
 }
-
-// withinCgroup returns the budget for a cgroup's limit. The last quarter is for the program's code, socket buffers and the
-// page cache.
-func withinCgroup(limit uint64) int64 { return int64(min(limit, math.MaxInt64) / 4 * 3) }
 
 // resolve returns the budget and the name of its source.
 func resolve(flag int64, cgroupLimit func() (uint64, error), log *slog.Logger) (budget int64, source string) {
@@ -103,10 +98,10 @@ func resolve(flag int64, cgroupLimit func() (uint64, error), log *slog.Logger) (
 	if limit := runtimeLimit(); limit != 0 && os.Getenv("GOMEMLIMIT") != "" {
 		return limit, "GOMEMLIMIT"
 	}
-	limit, err := cgroupLimit()
+	_, err := cgroupLimit()
 	switch {
 	case err == nil:
-		return withinCgroup(limit), "cgroup"
+		return limit(0, cgroupLimit), "cgroup"
 	case errors.Is(err, memlimit.ErrNoLimit), errors.Is(err, memlimit.ErrNoCgroup),
 		errors.Is(err, memlimit.ErrCgroupsNotSupported):
 	default:

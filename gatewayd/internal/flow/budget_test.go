@@ -40,17 +40,25 @@ func (p *process) open(ctx context.Context, conn *intake, name string) error {
 	return err
 }
 
+// provenConn returns a connection that has completed a call.
+func provenConn() *intake {
+	c := estimating().call(&intake{}, put)
+	_ = c.begin(0) // an empty Budget refuses nothing
+	c.end()
+	return c.conn
+}
+
 func TestOrderOfRefusals(t *testing.T) {
 	for live, want := range map[int64][]string{
-		220: {"watch", "put", "keep-alive", "lone put", "lone keep-alive"},
-		230: {"keep-alive", "lone put", "lone keep-alive"},
-		260: {"lone put", "lone keep-alive"},
-		290: {"lone keep-alive"},
-		330: nil,
+		220: {"watch", "put", "keep-alive", "lone put", "lone keep-alive", "first keep-alive"},
+		230: {"keep-alive", "lone put", "lone keep-alive", "first keep-alive"},
+		250: {"lone put", "lone keep-alive"},
+		280: {"lone keep-alive"},
+		295: nil,
 	} {
 		inProcess(t, 0, func(t *testing.T, p *process) {
 			proxy := &intake{}
-			for _, name := range slices.Repeat([]string{watch, put, keepAlive}, 600) { // more than is guaranteed
+			for _, name := range slices.Repeat([]string{watch, put, keepAlive}, 900) { // more than is guaranteed
 				err := p.open(t.Context(), proxy, name)
 				if err != nil {
 					t.Fatal(err)
@@ -67,7 +75,8 @@ func TestOrderOfRefusals(t *testing.T) {
 			try("put", proxy, put)
 			try("keep-alive", proxy, keepAlive)
 			try("lone put", &intake{}, put)
-			try("lone keep-alive", &intake{}, keepAlive)
+			try("lone keep-alive", provenConn(), keepAlive)
+			try("first keep-alive", &intake{}, keepAlive)
 			if !slices.Equal(admitted, want) {
 				t.Errorf("at %d MiB, the Budget admits %q, want %q", live, admitted, want)
 			}
@@ -78,7 +87,7 @@ func TestOrderOfRefusals(t *testing.T) {
 // Leases or caches can take all of the budget.
 func TestEachKindHasAGuarantee(t *testing.T) {
 	inProcess(t, 2*processBytes, func(t *testing.T, p *process) {
-		for name, want := range map[string]int{put: 512, watch: 342, keepAlive: 342} {
+		for name, want := range map[string]int{put: 683, watch: 342, keepAlive: 342} {
 			proxy, admitted := &intake{}, 0
 			for admitted <= want && p.open(t.Context(), proxy, name) == nil {
 				admitted++
@@ -96,7 +105,7 @@ func TestEachKindHasAGuarantee(t *testing.T) {
 func TestOneConnectionMayUseAllRoom(t *testing.T) {
 	inProcess(t, 0, func(t *testing.T, p *process) {
 		proxy := &intake{}
-		for range 224 * mib / callBytes {
+		for range 224 * mib / putBytes {
 			err := p.open(t.Context(), proxy, put)
 			if err != nil {
 				t.Fatalf("with %d MiB: %v", p.Usage().Held/mib, err)
@@ -118,6 +127,29 @@ func TestStreamOutwaitsASlowMeasurement(t *testing.T) {
 	})
 }
 
+func TestRepeatedRefusalsBackOff(t *testing.T) {
+	inProcess(t, 230*mib, func(t *testing.T, p *process) {
+		p.hold(streams, p.guarantee())
+		conn := provenConn()
+		var waits []time.Duration
+		try := func() {
+			began := time.Now()
+			_ = p.open(t.Context(), conn, watch) // the wait shows the result
+			waits = append(waits, time.Since(began)/time.Second)
+		}
+		for range 8 {
+			try()
+		}
+		p.settle(0)
+		try()
+		p.settle(230 * mib)
+		try()
+		if !slices.Equal(waits, []time.Duration{3, 3, 3, 6, 12, 24, 48, 60, 0, 3}) {
+			t.Errorf("the streams have waited %d seconds", waits)
+		}
+	})
+}
+
 func TestDeferredStreamsAreLimited(t *testing.T) {
 	inProcess(t, 230*mib, func(t *testing.T, p *process) {
 		p.hold(streams, p.guarantee())
@@ -129,7 +161,7 @@ func TestDeferredStreamsAreLimited(t *testing.T) {
 		if int64(waiting) != p.guarantee()/deferredBytes {
 			t.Errorf("%d streams wait", waiting)
 		}
-		err := p.call(&intake{}, watch).begin(0)
+		err := p.call(provenConn(), watch).begin(0)
 		if err != nil {
 			t.Errorf("the stream of another connection is refused at once: %v", err)
 		}
@@ -157,7 +189,7 @@ func TestStreamsReadAheadAsFarAsThereIsRoom(t *testing.T) {
 			readers.Go(func() {
 				c := b.call(&intake{}, watch)
 				defer c.EndReadAhead()
-				err := c.ReadAhead(t.Context(), 8*mib)
+				err := c.ReadAhead(t.Context(), 4*mib)
 				if err != nil {
 					t.Error(err)
 				}
@@ -188,11 +220,11 @@ func TestStreamsOfNetHTTPArePaced(t *testing.T) {
 				defer client.Close()
 				client.Write(wire.Bytes())
 			}()
-			u := &Unfinished{Budget: estimating()}
+			u := estimating()
 			if overload {
-				u.Budget.countRefusal()
+				u.countRefusal()
 			}
-			c := &http2Conn{Conn: server, intake: &intake{limit: u}, in: listener.ClientFrames(), open: map[uint32]struct{}{}}
+			c := &http2Conn{Conn: server, intake: &intake{budget: u}, in: listener.ClientFrames(), open: map[uint32]struct{}{}}
 			go func() {
 				for err := error(nil); err == nil; {
 					_, err = c.Read(make([]byte, 3))

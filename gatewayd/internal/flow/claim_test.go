@@ -32,15 +32,14 @@ func newCaller(t *testing.T, b *Budget) *caller {
 		defer cancel()
 		_, _ = io.Copy(io.Discard, client) // it ends with the connection
 	}()
-	c := &caller{intake: &intake{Conn: server, limit: &Unfinished{Budget: b}}, t: t, control: &listener.Conn{}, closed: closed}
-	b.open(c.intake)
+	c := &caller{intake: b.open(server), t: t, control: &listener.Conn{}, closed: closed}
 	t.Cleanup(func() { c.Close() })
 	return c
 }
 
 // begin returns a new call and its context.
 func (c *caller) begin() (*Call, context.Context) {
-	call := c.limit.Budget.call(c.intake, put)
+	call := c.budget.call(c.intake, put)
 	call.control = c.control
 	context.AfterFunc(c.closed, call.end)
 	return call, context.WithValue(c.t.Context(), callKey{}, call)
@@ -96,7 +95,7 @@ func (b *Budget) unsent() int64 {
 
 // withoutBudget runs a test in simulated time, with no other limit than unsentLimit.
 func withoutBudget(t *testing.T, test func(t *testing.T, b *Budget)) {
-	synctest.Test(t, func(t *testing.T) { test(t, unbudgeted(mib).Budget) })
+	synctest.Test(t, func(t *testing.T) { test(t, unbudgeted(mib)) })
 }
 
 func TestFullConnectionDelaysOnlyItsLargeResponses(t *testing.T) {
@@ -159,7 +158,7 @@ func TestSlowConnectionsBlockNobodyAndStayOpen(t *testing.T) {
 			c := newCaller(t, b)
 			go func() {
 				for t.Context().Err() == nil {
-					c.bytesWritten.Add(progressBytesMin)
+					c.served.Add(progressBytesMin)
 					time.Sleep((stallTicks - 1) * tickInterval)
 				}
 			}()
@@ -206,6 +205,31 @@ func TestWritesWaitForMemoryThatUnreadAnswersHold(t *testing.T) {
 		}
 		if newCaller(t, p.Budget).write(1, mib) > 0 {
 			t.Error("the write has room")
+		}
+	})
+}
+
+func TestWritesInFlightDisconnectNobody(t *testing.T) {
+	inProcess(t, 20*mib, func(t *testing.T, p *process) {
+		paused := newCaller(t, p.Budget)
+		stream, _ := paused.begin()
+		stream.sending(batch{last: 1, cost: 20 * mib})
+		var writes sync.WaitGroup
+		for range 500 {
+			call, ctx := newCaller(t, p.Budget).begin()
+			claim, ok := p.ClaimWrite(ctx)
+			writes.Go(func() {
+				if !ok && claim.Wait(ctx) != nil {
+					t.Error("the write has no room")
+				}
+				time.Sleep(time.Minute)
+				call.end()
+			})
+		}
+		held := p.Usage().Held
+		writes.Wait()
+		if held > processBytes || paused.closed.Err() != nil {
+			t.Errorf("the clients hold %d MiB, and the paused one has ended with %v", held/mib, paused.closed.Err())
 		}
 	})
 }
@@ -260,7 +284,7 @@ func TestFrozenJSONClientsAreCountedWithTheirTextAndClosed(t *testing.T) {
 		synctest.Wait()
 		held := b.unsent()
 		time.Sleep(time.Minute)
-		if held != clients*jsonFactor*mib || b.Usage().Refusals != clients-2 {
+		if held != clients*copiesOnTheWay*mib || b.Usage().Refusals != clients-2 {
 			t.Errorf("the responses count as %d bytes, and %d connections were closed", held, b.Usage().Refusals)
 		}
 	})

@@ -4,9 +4,9 @@
 //     response has left. The Call covers the request, the watchers of a stream and the messages that the client has not read.
 //     When the measured memory of the process nears its budget, work waits or is refused.
 //   - A handler takes a Claim for each large response, and waits for room. That also applies without a memory budget.
-//   - Unfinished counts requests that clients have not finished sending. It also applies without a memory budget.
+//   - The Budget always limits the requests that clients have not finished sending (unfinished.go).
 //
-// Budget and Unfinished close connections as a last resort, because gRPC and net/http cannot drop what they have buffered.
+// The Budget closes connections as a last resort, because gRPC and net/http cannot drop what they have buffered.
 // The package admission has another job: it shares the cluster's capacity among complete requests, and closes nothing.
 //
 // # The waits of a request
@@ -24,10 +24,10 @@
 //	the HTTP/2 handshake of gRPC              server.newGRPCServer        2 min
 //	a stream, with --max-concurrent-streams   the client                  none
 //	an HTTP/1 header                          server.newAPIServer         5 min; 30 s on other HTTP listeners
-//	memory, for a stream, a lock or a login   Call.awaitAdmission         3 to 12 s; 0.5 to 2 s for keep-alives
+//	memory, for a stream, a lock or a login   Call.awaitAdmission         3 s to 1 min; 0.5 to 2 s for keep-alives
 //	a turn, for a request above the window    Call.awaitRequest           5 min
 //	the next stream of net/http's HTTP/2      http2Conn.awaitExcess       1 s without progress
-//	HTTP/2 headers, a message or a body       gRPC, net/http              none; see Unfinished for the memory
+//	HTTP/2 headers, a message or a body       gRPC, net/http              none; see unfinished.go for the memory
 //	a turn and a slot, in the console         console.inSlots             2.5 s
 //	the gRPC handler, for a JSON stream       AwaitHandler                none; 64 requests may be on their way
 //	a body, on other HTTP listeners           server.withBodyDeadline     30 s
@@ -69,7 +69,7 @@
 //	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
 //	a stream's next request, for its client   Call.awaitReader            only without any room; the Budget closes stalled connections
 //	a relayed stream, for window updates      listener.duplex             5 s for clientv3's watches, otherwise none
-//	a new watcher, for memory                 Call.awaitWatcher           3 to 12 s
+//	a new watcher, for memory                 Call.awaitWatcher           3 s to 1 min
 //	a new watcher, for the first revision     rpc.Edge.FirstRevision      as for a read's store; 3 election timeouts without a leader
 //	a watcher, for room for its events        watch.Hub.feedStarved       none; the Budget closes stalled connections
 //	a revision that does not fit in memory    Call.ReadAhead              none; the Budget closes stalled connections

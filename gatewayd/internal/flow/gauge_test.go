@@ -11,7 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
-// processBytes makes a level of n sixteenths 16·n MiB, and the guarantee 8 MiB.
+// processBytes makes the level n 8·n MiB, and the guarantee 8 MiB.
 const processBytes = 256 * mib
 
 // process is a Budget in a process whose memory the test controls.
@@ -141,12 +141,12 @@ func TestEventsCountOnlyAsFarAsTheyAreAllocated(t *testing.T) {
 	})
 }
 
-func TestPromisedMemoryOutlastsCollections(t *testing.T) {
+func TestUploadsOutlastCollectionsAndGuessesDoNotCount(t *testing.T) {
 	inProcess(t, 20*mib, func(t *testing.T, p *process) {
 		p.hold(uploads, 10*mib)
-		p.hold(expected, 5*mib)
+		p.hold(expected, 100*mib)
 		p.settle(20 * mib)
-		p.expectNeed(t, "before the memory is used", 35)
+		p.expectNeed(t, "before the memory is used", 30)
 	})
 }
 

@@ -17,9 +17,11 @@ import (
 
 // Estimates of memory, in bytes.
 const (
-	// callBytes covers a waiting call with its goroutine, and a request of up to includedRequestBytes. Once the handler has
-	// returned, it covers a response that is too small for a Claim.
+	// callBytes covers a waiting call with its goroutine, and a request of up to includedRequestBytes. A put takes less, and a
+	// call that makes its own call to another daemon takes more.
 	callBytes            = 16 << 10
+	putBytes             = 12 << 10
+	heavyCallBytes       = 32 << 10
 	includedRequestBytes = 1 << 10
 	// deferredBytes covers a call that waits for admission.
 	deferredBytes = 8 << 10
@@ -50,8 +52,6 @@ type method struct {
 	manyRequests bool
 	// election is true if the responses come from an etcd client of the gateway.
 	election bool
-	// essential is true if a small call can get the loneBonus.
-	essential bool
 	// retried is true if a refusal must not be final, because the client's watches or leases depend on the call.
 	retried bool
 }
@@ -60,24 +60,33 @@ type method struct {
 func methodOf(name string) *method {
 	m, ok := methods[name]
 	if !ok {
-		return ordinaryMethod
+		return heavyMethod
 	}
 	return m
 }
 
 var (
-	ordinaryMethod = &method{kind: calls, bytes: callBytes, level: refuseLevel, essential: true}
+	lightMethod    = &method{kind: calls, bytes: callBytes, level: refuseLevel}
+	heavyMethod    = &method{kind: calls, bytes: heavyCallBytes, level: refuseLevel}
+	hashMethod     = &method{kind: calls, bytes: 2 * heavyCallBytes, level: refuseLevel}
 	electionMethod = &method{kind: streams, bytes: clientBytes, level: refuseLevel, patience: patience, election: true}
 	methods        = map[string]*method{
-		pb.Watch_Watch_FullMethodName: {kind: streams, bytes: streamBytes, level: refuseLevel, patience: patience, manyRequests: true, retried: true},
+		pb.KV_Put_FullMethodName:           {kind: calls, bytes: putBytes, level: refuseLevel},
+		pb.KV_Range_FullMethodName:         lightMethod,
+		pb.KV_Txn_FullMethodName:           lightMethod,
+		pb.KV_DeleteRange_FullMethodName:   lightMethod,
+		pb.Lease_LeaseGrant_FullMethodName: lightMethod,
+		pb.Watch_Watch_FullMethodName:      {kind: streams, bytes: streamBytes, level: refuseLevel, patience: patience, manyRequests: true, retried: true},
 		// A lease may expire while its stream waits, so the client must soon try another endpoint.
 		pb.Lease_LeaseKeepAlive_FullMethodName: {
-			kind: keepAlives, bytes: streamBytes, level: keepAliveLevel, patience: tickInterval, manyRequests: true, essential: true, retried: true,
+			kind: keepAlives, bytes: streamBytes, level: keepAliveLevel, patience: tickInterval, manyRequests: true, retried: true,
 		},
 		// clientv3 logs in before each stream.
-		pb.Auth_Authenticate_FullMethodName:    {kind: calls, bytes: callBytes, level: refuseLevel, patience: patience, essential: true, retried: true},
+		pb.Auth_Authenticate_FullMethodName:    {kind: calls, bytes: heavyCallBytes, level: refuseLevel, patience: patience, retried: true},
+		pb.Maintenance_HashKV_FullMethodName:   hashMethod,
+		pb.Maintenance_Hash_FullMethodName:     hashMethod,
 		pb.Maintenance_Snapshot_FullMethodName: {kind: calls, bytes: snapshotBytes, level: refuseLevel},
-		"/grpc.health.v1.Health/Watch":         {kind: streams, bytes: callBytes, level: refuseLevel},
+		"/grpc.health.v1.Health/Watch":         {kind: streams, bytes: streamBytes, level: refuseLevel},
 		"/v3lockpb.Lock/Lock":                  electionMethod,
 		"/v3electionpb.Election/Campaign":      electionMethod,
 		"/v3electionpb.Election/Observe":       electionMethod,

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
@@ -18,6 +19,7 @@ const (
 	findingTime = 30 * time.Second
 	// uncertainFactor multiplies the patience of a call while no measurement has confirmed the shortage.
 	uncertainFactor = 4
+	backoffMax      = time.Minute
 )
 
 // errShort refuses a call that the client should repeat. It must not have one of etcd's texts: clientv3 would convert it to
@@ -40,6 +42,9 @@ func (c *Call) refuseLocked() error {
 	c.refusal = errs.ErrRequestTooManyRequests
 	if c.method.retried {
 		c.refusal = errShort
+	}
+	if c.method.kind == streams && c.conn.refusedSince.IsZero() {
+		c.conn.refusedSince = time.Now()
 	}
 	b.countRefusal()
 	b.alertLocked()
@@ -80,28 +85,36 @@ func (b *Budget) Findings() []*gatewaypb.Finding {
 }
 
 // persist calls admit with the mutex of the Budget until it succeeds, or refuses the call when the patience of its method has
-// run out. The wait slows a client that retries at once. It lasts longer while only estimates keep the call out, because a
-// busy machine takes long to measure.
+// run out. The wait lasts longer while only estimates keep the call out, because a busy machine takes long to measure.
+//
+// clientv3 retries a watch stream at once, with a login. A stream therefore waits for as long as those of its connection have
+// been refused, up to backoffMax.
 func (c *Call) persist(ctx context.Context, admit func() bool) error {
 	b, m := c.budget, c.method
-	for waited := time.Duration(0); ; waited += tickInterval {
+	began := time.Now()
+	for {
 		b.mu.Lock()
 		admitted := admit()
+		limit := m.patience
 		if !admitted {
 			b.alertLocked()
 		}
-		certain := b.limits.Other != nil || b.gauge.latest.needed+b.guarantee() > b.bytesAt(m.level)
+		if b.limits.Other == nil && b.gauge.latest.needed+b.guarantee() <= b.bytesAt(m.level) {
+			limit *= uncertainFactor
+		}
+		if m.kind == streams && !c.conn.refusedSince.IsZero() {
+			limit = max(limit, min(began.Sub(c.conn.refusedSince), backoffMax))
+		}
 		b.mu.Unlock()
 		switch {
 		case admitted:
 			return nil
-		case waited >= m.patience && (certain || waited >= uncertainFactor*m.patience):
+		case time.Since(began) >= limit:
 			return c.Refuse()
 		}
-		select {
-		case <-time.After(tickInterval):
-		case <-ctx.Done():
-			return status.FromContextError(ctx.Err()).Err()
+		err := clock.Sleep(ctx, tickInterval)
+		if err != nil {
+			return status.FromContextError(err).Err()
 		}
 	}
 }

@@ -22,9 +22,9 @@ const (
 
 // alert is the state of the ticks, which run only while memory may be short.
 type alert struct {
-	ticks      int // that remain; a tick is scheduled unless it is 0
-	starved    int // ticks for which a client still counts as starving
-	collecting bool
+	ticks        int // that remain; a tick is scheduled unless it is 0
+	starved      int // ticks for which a client still counts as starving
+	collectAfter time.Time
 }
 
 // stall follows the progress of a connection or a stream from tick to tick.
@@ -61,10 +61,10 @@ func (b *Budget) starveLocked() {
 func (b *Budget) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	need := b.needLocked()
-	if need > b.bytesAt(doubtLevel) || b.alert.starved > 0 {
+	if b.needLocked() > b.bytesAt(doubtLevel) || b.alert.starved > 0 {
 		b.collectLocked()
 	}
+	need := b.needLocked()
 	b.ageOverdraftLocked()
 	b.wakeLocked()
 	short := need > b.bytesAt(waitLevel) || b.alert.starved > 0
@@ -87,44 +87,34 @@ func (b *Budget) tick() {
 	}
 }
 
-// collectLocked requests a garbage collection, unless there has just been one. A process that admits nothing allocates
-// little, and would keep its last reading for minutes.
+// collectLocked runs a garbage collection, unless there has just been one, and releases the mutex meanwhile. A process that
+// admits nothing allocates little, and would keep its last reading for minutes.
 func (b *Budget) collectLocked() {
-	if b.limits.Other != nil || b.alert.collecting || time.Since(b.gauge.latest.at) < tickInterval/2 {
+	began := time.Now()
+	if b.limits.Other != nil || began.Before(b.alert.collectAfter) || began.Sub(b.gauge.latest.at) < tickInterval/2 {
 		return
 	}
-	b.alert.collecting = true
-	go func() {
-		began := time.Now()
-		b.gauge.collect()
-		b.mu.Lock()
-		b.needLocked() // takes the reading
-		b.wakeLocked()
-		b.mu.Unlock()
-		time.Sleep(collectionPause * time.Since(began))
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.alert.collecting = false
-	}()
+	b.mu.Unlock()
+	b.gauge.collect()
+	b.mu.Lock()
+	b.gauge.sampledAt = time.Time{}
+	b.alert.collectAfter = time.Now().Add(collectionPause * time.Since(began))
 }
 
 // stalledLocked records one tick, and returns the stalled connections with the memory that they hold up. A connection that is
 // otherwise in use, such as that of a proxy, counts only with its stalled streams, and only while a client starves.
 func (b *Budget) stalledLocked(short bool) map[*intake]int64 {
 	stalled := map[*intake]int64{}
-	unread := map[*intake]bool{}
 	for c := range b.backlogged {
 		waits := c.awaited.Load() != 0 && !c.conn.control.Paused()
-		unread[c.conn] = unread[c.conn] || waits
 		if c.stall.count(short && waits, c.drained.Load()) && b.alert.starved > 0 {
 			stalled[c.conn] += c.charged.pending()
 		}
 	}
 	for c := range b.conns {
 		// The gateway itself delays a connection that is paused or waits for a turn.
-		waits := (unread[c] || c.owed.Load() > 0) && c.ended == c.lastEnded && c.queued.Load() == 0 && !c.control.Paused()
-		c.lastEnded = c.ended
-		if c.stall.count(short && waits, c.bytesRead.Load()+c.bytesWritten.Load()) {
+		waits := c.awaiting.Load()+c.owed.Load() > 0 && c.queued.Load() == 0 && !c.control.Paused()
+		if c.stall.count(short && waits, c.bytesRead.Load()+c.served.Load()) {
 			stalled[c] = c.charged.pending()
 		}
 	}
@@ -134,28 +124,32 @@ func (b *Budget) stalledLocked(short bool) map[*intake]int64 {
 // pending returns the memory that a client would release by sending or reading.
 func (c *charges) pending() int64 { return c.total() - c[streams] - c[keepAlives] }
 
-// closeLocked closes the largest of the stalled connections until they have made up for a shortage, or until the others hold
-// less than the tolerated bytes. Neither gRPC nor net/http has another way to drop a part of a request or a queued message.
+// closeLocked closes the largest of the stalled connections until they have made up for a shortage, unless all hold less than
+// the tolerated bytes. It spares the smallest. Neither gRPC nor net/http has another way to drop a queued message.
 func (b *Budget) closeLocked(stalled map[*intake]int64, shortage, tolerated int64, cause string) {
-	var remaining int64
+	var total int64
 	for _, bytes := range stalled {
-		remaining += bytes
+		total += bytes
 	}
+	shortage = min(shortage, total-tolerated/4)
 	largestFirst := slices.SortedFunc(maps.Keys(stalled), func(x, y *intake) int { return cmp.Compare(stalled[y], stalled[x]) })
 	for _, c := range largestFirst {
-		if shortage <= 0 || remaining < tolerated {
+		if shortage <= 0 || total < tolerated {
 			return
 		}
-		held := stalled[c]
-		shortage -= held
-		remaining -= held
-		if !c.closed.Swap(true) {
-			b.countRefusal()
-			go func() { // both calls can block
-				_ = c.Close() // the connection may be closed already
-				b.log.Warn("closed a client connection that has stopped sending or reading, because "+cause,
-					"client", c.RemoteAddr().String(), "held_bytes", held)
-			}()
-		}
+		shortage -= stalled[c]
+		b.disconnect(c, stalled[c], "that has stopped sending or reading, because "+cause)
 	}
+}
+
+// disconnect closes a connection that holds the given bytes, and counts that as a refusal.
+func (b *Budget) disconnect(c *intake, held int64, reason string) {
+	if c.closed.Swap(true) {
+		return
+	}
+	b.countRefusal()
+	go func() { // both calls can block
+		_ = c.Close() // the connection may be closed already
+		b.log.Warn("closed a client connection "+reason, "client", c.RemoteAddr().String(), "held_bytes", held)
+	}()
 }

@@ -54,20 +54,20 @@ type remote struct{ net.Conn }
 func (remote) RemoteAddr() net.Addr { return &net.TCPAddr{Port: 1} }
 
 // serveCounted runs a gRPC server whose connections u counts, and returns one connection to it.
-func serveCounted(t *testing.T, u *Unfinished, register func(*grpc.Server)) net.Conn {
+func serveCounted(t *testing.T, u *Budget, register func(*grpc.Server)) net.Conn {
 	s := grpc.NewServer(
 		grpc.Creds(listener.Credentials(new(atomic.Int64), 0)), grpc.InTapHandle(BeginCall), grpc.ForceServerCodecV2(codec.NewCodec()),
 		grpc.StaticStreamWindowSize(2*mib), grpc.StaticConnWindowSize(2*mib), grpc.ReadBufferSize(0),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: -1}),
 		grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-			err := u.Budget.Received(ctx, req)
+			err := u.Received(ctx, req)
 			if err != nil {
 				return nil, err
 			}
 			return handler(ctx, req)
 		}),
 		grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-			return u.Budget.ServeStream(stream, func(counted grpc.ServerStream) error { return handler(srv, counted) })
+			return u.ServeStream(stream, func(counted grpc.ServerStream) error { return handler(srv, counted) })
 		}))
 	register(s)
 	l := bufconn.Listen(mib)
@@ -88,7 +88,7 @@ type rawClient struct {
 	id      uint32
 }
 
-func newRawClient(t *testing.T, u *Unfinished) *rawClient {
+func newRawClient(t *testing.T, u *Budget) *rawClient {
 	conn := serveCounted(t, u, func(s *grpc.Server) {
 		pb.RegisterKVServer(s, sink{})
 		pb.RegisterWatchServer(s, sink{})
@@ -132,11 +132,11 @@ var (
 const put, watch = pb.KV_Put_FullMethodName, pb.Watch_Watch_FullMethodName
 
 // excess returns the bytes that connections hold beyond their allowance, once the server is idle.
-func (u *Unfinished) excess() int64 {
+func (u *Budget) excess() int64 {
 	synctest.Wait()
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.total
+	return u.unfinished.total
 }
 
 func TestUnfinishedCallsAreCounted(t *testing.T) {
@@ -240,7 +240,7 @@ func TestUnreadResponseToACompressedRequestIsCounted(t *testing.T) {
 			s.RegisterService(codec.Service("a", []grpc.MethodDesc{
 				codec.Unary("a", "b", func(ctx context.Context, _ *codec.Request[pb.PutRequest, *pb.PutRequest]) (*codec.Response, error) {
 					r := &codec.Response{Parts: [][]byte{value}}
-					u.Budget.Claim(ctx).Attach(r)
+					u.Claim(ctx).Attach(r)
 					return r, nil
 				}),
 			}, nil), nil)
@@ -257,11 +257,11 @@ func TestUnreadResponseToACompressedRequestIsCounted(t *testing.T) {
 		}
 		stream.SendMsg(&pb.PutRequest{Key: []byte("k")})
 		synctest.Wait()
-		unread := u.Budget.unsent()
+		unread := u.unsent()
 		client.Close()
 		synctest.Wait()
-		if unread != mib || u.Budget.unsent() != 0 {
-			t.Errorf("the response counts as %d bytes, and as %d after its client has left", unread, u.Budget.unsent())
+		if unread != mib || u.unsent() != 0 {
+			t.Errorf("the response counts as %d bytes, and as %d after its client has left", unread, u.unsent())
 		}
 	})
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // ServeHTTP runs s on l like s.Serve. It limits the headers of requests, and counts them on connections that come from
-// Unfinished.Listener. The handlers must count the bodies that they buffer with NewBody.
+// Budget.Listener. The handlers must count the bodies that they buffer with NewBody.
 func ServeHTTP(s *http.Server, l net.Listener) error {
 	next, onState := s.Handler, s.ConnState
 	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -13,14 +13,14 @@ import (
 
 const mib = 1 << 20
 
-func unbudgeted(bytesMax int64) *Unfinished {
-	return &Unfinished{Budget: NewBudget(Limits{Share: bytesMax, Unsent: unsentLimit}, slog.New(slog.DiscardHandler))}
+func unbudgeted(bytesMax int64) *Budget {
+	return NewBudget(Limits{Share: bytesMax, Unsent: unsentLimit}, slog.New(slog.DiscardHandler))
 }
 
 // holder opens a connection that holds the given memory. Its client sends bytesPerSecond.
-func holder(t *testing.T, u *Unfinished, held int64, bytesPerSecond int) *intake {
+func holder(t *testing.T, u *Budget, held int64, bytesPerSecond int) *intake {
 	server, client := net.Pipe()
-	c := &intake{Conn: server, limit: u}
+	c := &intake{Conn: server, budget: u}
 	t.Cleanup(func() { c.Close() })
 	go io.Copy(io.Discard, c)
 	go func() {
@@ -77,7 +77,7 @@ func TestPausedConnectionIsNotSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		u := unbudgeted(10 * mib)
 		server, _ := net.Pipe()
-		paused := &intake{Conn: server, limit: u} // nobody reads from it
+		paused := &intake{Conn: server, budget: u} // nobody reads from it
 		paused.add(9 * mib)
 		holder(t, u, mib/2, 0)
 		time.Sleep(time.Minute)
@@ -88,18 +88,10 @@ func TestPausedConnectionIsNotSilent(t *testing.T) {
 	})
 }
 
-func TestLargestMessageFitsInEveryLimit(t *testing.T) {
-	const message = 32 * mib
-	share := Limits{Share: mib, Message: message}.Raised().Share
-	if share < 4*message {
-		t.Errorf("the limit is %d bytes, less than the message takes in JSON", share)
-	}
-}
-
 // Uploads that wait for their turn are unfinished too, and may take more than the share.
 func TestUnfinishedRequestsStayUntilTheBudgetIsExhausted(t *testing.T) {
 	inProcess(t, processBytes, func(t *testing.T, p *process) {
-		u := &Unfinished{Budget: p.Budget}
+		u := p.Budget
 		c := holder(t, u, processBytes*3/4, 0)
 		within := c.closed.Load()
 		p.settle(processBytes + mib)
@@ -111,7 +103,7 @@ func TestUnfinishedRequestsStayUntilTheBudgetIsExhausted(t *testing.T) {
 }
 
 func TestCompleteBodyIsNotCounted(t *testing.T) {
-	c := &intake{limit: unbudgeted(100 * mib)}
+	c := &intake{budget: unbudgeted(100 * mib)}
 	body := &Body{ReadCloser: io.NopCloser(bytes.NewReader(make([]byte, mib))), intake: c, bytesMax: mib}
 	io.CopyN(io.Discard, body, mib-1)
 	partial := c.held.Load()
@@ -127,11 +119,11 @@ func TestUploadsThatFitTheLimitStayConnected(t *testing.T) {
 	text := make([]byte, mib+intakeAllowanceBytes-spareBytesMax)
 	for i := 1; i <= clients+1; i++ {
 		server, _ := net.Pipe()
-		c := &intake{Conn: server, limit: u}
+		c := &intake{Conn: server, budget: u}
 		body := &Body{ReadCloser: io.NopCloser(bytes.NewReader(text)), intake: c, bytesMax: 2 * mib}
 		io.CopyN(io.Discard, body, int64(len(text)))
-		if len(u.holders) != min(i, clients) {
-			t.Fatalf("%d of %d uploads are connected, with room for %d", len(u.holders), i, clients)
+		if len(u.unfinished.holders) != min(i, clients) {
+			t.Fatalf("%d of %d uploads are connected, with room for %d", len(u.unfinished.holders), i, clients)
 		}
 	}
 }

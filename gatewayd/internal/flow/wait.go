@@ -11,7 +11,7 @@ type waiter struct {
 	ready chan struct{}
 }
 
-// await waits until take has succeeded or ctx ends. It tries again after each release of a response, and at each tick. take
+// await waits until take has succeeded or ctx ends. It tries again after each release of a response or a backlog, and at each tick. take
 // may have succeeded even if await fails.
 func (b *Budget) await(ctx context.Context, take func() bool) error {
 	b.mu.Lock()
@@ -46,13 +46,13 @@ func (b *Budget) wakeLocked() {
 }
 
 // ReadAhead waits until a stream may read from a store at the pace of its client, and counts the bytes that the store sends
-// ahead. The caller must call EndReadAhead, also after an error.
+// ahead. A store in the same process holds twice as much again. The caller must call EndReadAhead, also after an error.
 func (c *Call) ReadAhead(ctx context.Context, bytes int64) error {
 	if !c.limited() {
 		return nil
 	}
 	return c.budget.await(ctx, func() bool {
-		taken := c.takeLocked(ahead, bytes, waitLevel, false)
+		taken := c.takeLocked(ahead, 3*bytes, waitLevel, false)
 		if !taken {
 			c.budget.starveLocked()
 		}

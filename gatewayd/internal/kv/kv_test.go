@@ -144,7 +144,7 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 		t.Fatal(err)
 	}
 	g.addr = lis.Addr().String()
-	go server.Serve(flow.GRPC((&flow.Unfinished{Budget: budget}).Listener(lis)))
+	go server.Serve(flow.GRPC(budget.Listener(lis)))
 	t.Cleanup(server.Stop)
 	return g
 }

@@ -77,10 +77,7 @@ func (m Sources) registerGateway(r prometheus.Registerer) {
 		gauge("cache_ready", "1 once the cache follows the change feed and, with --max-staleness, has loaded the keys that fit, otherwise 0. Absent if the cache is disabled.", func() float64 { return oneIf(m.Cache.Stats().Ready) })
 	}
 	gauge("client_memory_bytes", "Estimated memory of clients' calls, watchers and unread responses; 0 without a memory budget.", func() float64 { return float64(m.Budget.Usage().Held) })
-	gauge("client_memory_limit_bytes", "Value of client_memory_bytes at which the process would now refuse calls; 0 without a memory budget.", func() float64 {
-		usage := m.Budget.Usage()
-		return float64(usage.Held + usage.Room)
-	})
+	gauge("client_memory_limit_bytes", "Value of client_memory_bytes at which the process would now refuse calls; 0 without a memory budget.", func() float64 { return float64(m.Budget.Usage().Limit) })
 	counter("client_memory_refusals_total", "Calls that were refused, and connections that were closed, for lack of memory.", func() float64 { return float64(m.Budget.Usage().Refusals) })
 	gauge("max_staleness_seconds", "The value of --max-staleness.", m.StalenessMax.Seconds)
 	counter("keepalive_batches_total", "Batches of lease keep-alives sent to the primary lessor.", func() float64 { return float64(m.Renewer.Batches()) })

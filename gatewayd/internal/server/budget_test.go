@@ -97,9 +97,9 @@ func TestCallsBeyondTheBudgetAreRefused(t *testing.T) {
 		calls, servedMax int64
 		call             func(*client) error
 	}{
-		"small":           {520, 460, func(c *client) error { return c.put("k", nil) }},
-		"medium":          {200, 150, func(c *client) error { return c.put("k", medium) }},
-		"large":           {120, 30, func(c *client) error { return c.put("k", large) }},
+		"small":           {700, 620, func(c *client) error { return c.put("k", nil) }},
+		"medium":          {240, 160, func(c *client) error { return c.put("k", medium) }},
+		"large":           {120, 34, func(c *client) error { return c.put("k", large) }},
 		"many operations": {20, 8, func(c *client) error { return c.call(pb.KV_Txn_FullMethodName, "kv/txn", &pb.TxnRequest{Success: ops}) }},
 	} {
 		t.Run(name, func(t *testing.T) {

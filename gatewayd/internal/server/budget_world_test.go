@@ -131,10 +131,10 @@ func (g *budgeted) start() {
 		Process: budgetBytes, Share: budgetBytes, Unsent: budgetBytes, Message: int64(c.MessageBytesMax), Other: g.other.Load,
 	}, log)
 	e := &endpoint{Listener: numbered{socketLike{g.listener}, &g.ports}, secure: g.path.protocols != nil, plain: true, grpc: true, routes: apiRoutes}
-	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{Budget: g.budget}}
+	l := &Listeners{all: []*endpoint{e}, budget: g.budget}
 	certificate, err := transport.SelfCert(zap.NewNop(), g.t.TempDir(), []string{"localhost:1"}, 1)
 	g.must(err)
-	g.must(e.createPort(&certificate, l.unfinished, log))
+	g.must(e.createPort(&certificate, l.budget, log))
 	s, err := New(c, l)
 	g.must(err)
 	s.RegisterService(codec.Service("etcdserverpb.KV", []grpc.MethodDesc{

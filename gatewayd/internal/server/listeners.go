@@ -32,15 +32,15 @@ type ListenConfig struct {
 	// MakeCertificate may put a certificate for the given hosts into TLS. Closing the listeners calls remove.
 	MakeCertificate func(hosts []string) (remove func() error, err error)
 
-	// Unfinished limits the memory of the clients of all addresses together.
-	Unfinished *flow.Unfinished
-	Log        *slog.Logger
+	// Budget limits the memory of the clients of all addresses together.
+	Budget *flow.Budget
+	Log    *slog.Logger
 }
 
 // Listeners are the open addresses of a gateway. They accept no connection before a Server or a standby runs on them.
 type Listeners struct {
 	all               []*endpoint
-	unfinished        *flow.Unfinished
+	budget            *flow.Budget
 	removeCertificate func() error
 }
 
@@ -71,7 +71,7 @@ type endpoint struct {
 
 // Listen opens every address of c.
 func Listen(c ListenConfig) (*Listeners, error) {
-	l := &Listeners{unfinished: c.Unfinished}
+	l := &Listeners{budget: c.Budget}
 	err := l.open(c)
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -80,7 +80,7 @@ func Listen(c ListenConfig) (*Listeners, error) {
 }
 
 // Budget returns the account of the clients' memory, or nil if it has no limit.
-func (l *Listeners) Budget() *flow.Budget { return l.unfinished.Budget }
+func (l *Listeners) Budget() *flow.Budget { return l.budget }
 
 func (l *Listeners) open(c ListenConfig) (err error) {
 	clients := endpoint{grpc: true}
@@ -109,7 +109,7 @@ func (l *Listeners) open(c ListenConfig) (err error) {
 		return err
 	}
 	for _, e := range l.all {
-		err = e.createPort(c.TLS, l.unfinished, c.Log)
+		err = e.createPort(c.TLS, l.budget, c.Log)
 		if err != nil {
 			return err
 		}
@@ -197,7 +197,7 @@ func (l *Listeners) ClientConns() (n int64) {
 }
 
 // createPort creates the port, and closes the lines of the protocols that the endpoint does not serve.
-func (e *endpoint) createPort(t *transport.TLSInfo, unfinished *flow.Unfinished, log *slog.Logger) (err error) {
+func (e *endpoint) createPort(t *transport.TLSInfo, budget *flow.Budget, log *slog.Logger) (err error) {
 	config := listener.Config{Plain: e.plain, Log: log}
 	if e.secure {
 		e.files, err = trust.OpenPort(e.kind, *t, log)
@@ -208,7 +208,7 @@ func (e *endpoint) createPort(t *transport.TLSInfo, unfinished *flow.Unfinished,
 		config.CAs = e.files.CAs
 		config.Record = e.files.Record
 	}
-	e.port = listener.New(unfinished.Listener(e.Listener), config)
+	e.port = listener.New(budget.Listener(e.Listener), config)
 	if !e.grpc {
 		e.port.GRPC.Close()
 	}

@@ -103,6 +103,21 @@ func TestWatcherWithoutRoomWaitsAndThenEndsItsStream(t *testing.T) {
 	})
 }
 
+// The end of a stream would interrupt all its watchers for as long as the shortage lasts.
+func TestEstablishedStreamGetsAnotherWatcher(t *testing.T) {
+	onGRPC(t, func(t *testing.T, g *budgeted) {
+		stream := g.client().watchStream()
+		for range 2 {
+			g.must(stream.Send(createRequest(string(randomValue(5<<10)), 0)))
+			_, err := stream.Recv()
+			g.must(err)
+			g.other.Store(0)
+			g.fillWithStreams()
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
 // A proxy's connection stays open while nobody needs the memory of its stalled stream.
 func TestRefusalsCloseNoConnectionThatIsInUse(t *testing.T) {
 	onGRPC(t, func(t *testing.T, g *budgeted) {

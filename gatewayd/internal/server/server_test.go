@@ -124,8 +124,8 @@ func serveWith(t *testing.T, e *endpoint, unfinishedBytesMax int64, api http.Han
 		t.Fatal(err)
 	}
 	log := slog.New(slog.DiscardHandler)
-	l := &Listeners{all: []*endpoint{e}, unfinished: &flow.Unfinished{Budget: flow.NewBudget(flow.Limits{Share: unfinishedBytesMax}, log)}}
-	err = e.createPort(&certificate, l.unfinished, log)
+	l := &Listeners{all: []*endpoint{e}, budget: flow.NewBudget(flow.Limits{Share: unfinishedBytesMax}, log)}
+	err = e.createPort(&certificate, l.budget, log)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,9 +10,6 @@ type Config struct {
 	// OutboxBytesMax bounds what waits for one client's stream. A response that
 	// is larger goes out alone. Default 2 MiB.
 	OutboxBytesMax int
-	// WatcherBytesMax bounds the watchers of one connection, with their keys. Default
-	// 256 MiB, about 400,000.
-	WatcherBytesMax int
 	// HistoryReadersMax bounds the cohorts that catch up at a time. Default 4.
 	HistoryReadersMax int
 	// RevisionBytesMax bounds the events of one revision that a cohort keeps in memory. Beyond it they are
@@ -58,7 +55,6 @@ func DefaultConfig() Config {
 	return Config{
 		RingBytesMax:      64 << 20,
 		OutboxBytesMax:    2 << 20,
-		WatcherBytesMax:   256 << 20,
 		HistoryReadersMax: 4,
 		RevisionBytesMax:  512 << 20,
 		HistoryRetry:      100 * time.Millisecond,

@@ -1,14 +1,11 @@
 package watch_test
 
 import (
-	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
 )
 
 // FuzzCreate: whatever is asked for, twice, is answered, and the hub goes on.
@@ -48,20 +45,6 @@ func TestMinusOneIsAnID(t *testing.T) {
 	if got := c.recv(); got.WatchId != -1 || len(got.Events) != 1 {
 		t.Error(got)
 	}
-}
-
-func TestWatchersOfAConnectionAreBounded(t *testing.T) {
-	w := newWorld(t, func(c *watch.Config, _ *watch.Deps) { c.WatcherBytesMax = 1 << 20 })
-	w.put(put("a", ""))
-	first, second, large := w.client(), w.client(), key(strings.Repeat("k", 600<<10))
-	id := first.watch(large).WatchId
-	second.create(large)
-	if got := second.recv(); !got.Canceled || !strings.Contains(got.CancelReason, "too many") {
-		t.Errorf("beyond the bound: %v", got)
-	}
-	first.cancelWatch(id)
-	first.recv()
-	second.watch(large)
 }
 
 func TestCompactionIsKnownBeforeItsNews(t *testing.T) {

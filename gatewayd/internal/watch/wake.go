@@ -21,7 +21,6 @@ const (
 type connection struct {
 	name    string
 	streams int
-	bytes   int       // of their watchers
 	ready   []*stream // have something to send and were not woken
 }
 

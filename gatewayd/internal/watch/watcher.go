@@ -108,7 +108,6 @@ func (w *want) takes(ev *buspb.Event) bool {
 const (
 	reasonEmptyRange  = "mvcc: watcher range is empty"
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
-	reasonTooMany     = "quartet: too many watchers on this connection"
 	invalidWatchID    = -1
 )
 
@@ -126,7 +125,6 @@ func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume
 	}
 	h.answer(s, &pb.WatchResponse{Header: h.deps.Header(revision), WatchId: w.id, Created: true})
 	s.watchers[w.id], s.createdAt = w, h.deps.Clock.Now()
-	s.connection.bytes += w.bytes()
 	if w.notify {
 		h.notify(s)
 	}
@@ -192,9 +190,6 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	}
 	if _, used := s.watchers[r.WatchId]; used && r.WatchId != 0 {
 		return nil, reasonDuplicateID
-	}
-	if s.connection.bytes+w.bytes() > h.cfg.WatcherBytesMax {
-		return nil, reasonTooMany
 	}
 	s.call.Keep(w.bytes())
 	w.id = s.chooseID(r.WatchId)
@@ -326,6 +321,5 @@ func (h *Hub) forget(w *watcher) {
 	h.enter(w, gone)
 	h.dropOrigin(w)
 	delete(w.stream.watchers, w.id)
-	w.stream.connection.bytes -= w.bytes()
-	w.stream.call.Drop(w.bytes())
+	w.stream.call.Keep(-w.bytes())
 }
