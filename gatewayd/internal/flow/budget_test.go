@@ -53,8 +53,8 @@ func TestOrderOfRefusals(t *testing.T) {
 		220: {"watch", "put", "keep-alive", "lone put", "lone keep-alive", "first keep-alive"},
 		230: {"keep-alive", "lone put", "lone keep-alive", "first keep-alive"},
 		250: {"lone put", "lone keep-alive"},
-		280: {"lone keep-alive"},
-		295: nil,
+		330: {"lone keep-alive"},
+		340: nil,
 	} {
 		inProcess(t, 0, func(t *testing.T, p *process) {
 			proxy := &intake{}

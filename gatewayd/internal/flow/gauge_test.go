@@ -96,6 +96,19 @@ func TestMeasurementReplacesAnEstimateOnceItsWorkHasSettled(t *testing.T) {
 	})
 }
 
+// The result must not rise later, when the work is admitted already.
+func TestEstimatesAreAddedToEveryRecentReading(t *testing.T) {
+	inProcess(t, 20*mib, func(t *testing.T, p *process) {
+		time.Sleep(settleTime)
+		p.live.Store(60 * mib)
+		p.collect()
+		p.need()
+		p.hold(calls, 50*mib)
+		p.collect()
+		p.expectNeed(t, "while the work has not allocated", 110)
+	})
+}
+
 func TestHighEstimateIsMeasuredWithoutAllocations(t *testing.T) {
 	inProcess(t, 20*mib, func(t *testing.T, p *process) {
 		p.hold(streams, 200*mib)
