@@ -175,6 +175,21 @@ func TestUnfinishedCallsAreCounted(t *testing.T) {
 	}
 }
 
+// Their clients are not at fault, and the Budget limits their number.
+func TestAdmittedWindowsDoNotCountAsUnfinished(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		u := estimating()
+		c := newRawClient(t, u)
+		for range 100 {
+			c.call(put, largePut[:u.WindowBytes()], false)
+		}
+		held := u.excess()
+		if held > 0 {
+			t.Errorf("the connection holds %d bytes", held)
+		}
+	})
+}
+
 func TestOldConnectionHoldsNothing(t *testing.T) {
 	for name, c := range map[string]struct {
 		times int

@@ -88,7 +88,7 @@ func TestPausedConnectionIsNotSilent(t *testing.T) {
 	})
 }
 
-// Uploads that wait for their turn are unfinished too, and may take more than the share.
+// Slow uploads may take more than the share while memory is ample.
 func TestUnfinishedRequestsStayUntilTheBudgetIsExhausted(t *testing.T) {
 	inProcess(t, processBytes, func(t *testing.T, p *process) {
 		u := p.Budget
