@@ -209,6 +209,19 @@ func TestWritesWaitForMemoryThatUnreadAnswersHold(t *testing.T) {
 	})
 }
 
+// The call of a JSON request outlives that request for a moment.
+func TestEndedCallGetsNoRoom(t *testing.T) {
+	withoutBudget(t, func(t *testing.T, b *Budget) {
+		call, ctx := newCaller(t, b).begin()
+		b.Claim(ctx).Attach(responseOf(mib))
+		call.end()
+		_, ok := b.ClaimWrite(ctx)
+		if ok {
+			t.Error("the write may be proposed")
+		}
+	})
+}
+
 func TestWritesInFlightDisconnectNobody(t *testing.T) {
 	inProcess(t, 20*mib, func(t *testing.T, p *process) {
 		paused := newCaller(t, p.Budget)

@@ -69,7 +69,7 @@
 //	a new watch stream, for the change feed   watch.Hub.awaitReady        3 s for clientv3, otherwise none
 //	a stream's next request, for its client   Call.awaitReader            only without any room; the Budget closes stalled connections
 //	a relayed stream, for window updates      listener.duplex             5 s for clientv3's watches, otherwise none
-//	a new watcher, for memory                 Call.awaitWatcher           3 s to 1 min
+//	a new watcher, for memory                 countedStream.awaitWatcher  3 s to 1 min
 //	a new watcher, for the first revision     rpc.Edge.FirstRevision      as for a read's store; 3 election timeouts without a leader
 //	a watcher, for room for its events        watch.Hub.feedStarved       none; the Budget closes stalled connections
 //	a revision that does not fit in memory    Call.ReadAhead              none; the Budget closes stalled connections

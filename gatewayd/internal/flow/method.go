@@ -25,9 +25,8 @@ const (
 	includedRequestBytes = 1 << 10
 	// deferredBytes covers a call that waits for admission.
 	deferredBytes = 8 << 10
-	// streamBytes covers the two goroutines of a watch or keep-alive stream, and its first watchers.
-	streamBytes          = 24 << 10
-	includedWatcherBytes = 4 << 10
+	// streamBytes covers the two goroutines of a watch or keep-alive stream.
+	streamBytes = 24 << 10
 	// clientBytes covers a lock or an election, which has its own etcd client with a watch and a keep-alive stream.
 	clientBytes = 160 << 10
 	// jsonBytes and relayBytes are added for a call that passes through the HTTP server.
