@@ -122,10 +122,10 @@ type Config struct {
 	// WatchProgressInterval is the time between progress notifications.
 	WatchProgressInterval time.Duration
 	// MemoryBudget is the memory in bytes that the gateway plans with; 0 selects default sizes. It
-	// determines WatchRingBytesMax, UnsentBytesMax and CacheBytes where those are FromBudget.
+	// determines WatchRingBytesMax and CacheBytes where those are FromBudget.
 	MemoryBudget int64
 	// MemoryLimit is the memory in bytes that the whole process may need. Near it, the gateway delays and refuses requests.
-	// With 0, it refuses none for lack of memory, and MemoryBudget does not limit the responses that clients have not read.
+	// With 0, it refuses none for lack of memory. It also determines UnsentBytesMax, if that is FromBudget.
 	MemoryLimit int64
 	// OtherMemory replaces the measurement of the process, for example in a simulation. It returns the bytes that are needed
 	// apart from this gateway's clients, whose memory is then estimated. It must not block. nil measures the process.

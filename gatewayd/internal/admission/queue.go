@@ -89,8 +89,8 @@ func (q *Queue) Enter(client Client, cost, bytes int64) *Ticket {
 	return t
 }
 
-// Excess reports whether Enter has queued the request beyond the limit of memory. The caller must then keep the
-// connection from adding requests, or release the Ticket.
+// Excess reports whether Enter has queued the request beyond the limit of memory. The caller may then keep the
+// connection from adding requests.
 func (t *Ticket) Excess() bool { return t.excess }
 
 // Queued reports whether Enter has queued the request.

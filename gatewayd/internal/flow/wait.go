@@ -11,8 +11,8 @@ type waiter struct {
 	ready chan struct{}
 }
 
-// await waits until take has succeeded or ctx ends. It tries again after each release of a response or a backlog, and at each tick. take
-// may have succeeded even if await fails.
+// await waits until take has succeeded or ctx ends. It tries again after each release of a response or a backlog, and at
+// each tick. take may have succeeded even if await fails.
 func (b *Budget) await(ctx context.Context, take func() bool) error {
 	b.mu.Lock()
 	if take() {
