@@ -72,7 +72,7 @@ func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	for n := range 8 { // the limit of one connection, and more than the limit of scans
+	for n := range 100 { // the clients of a proxy, and more than the limit of scans
 		stream, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: []byte("a")})
 		if err != nil {
 			t.Fatal(err)
@@ -135,8 +135,8 @@ func testWritesWaitForAdmission(t *testing.T, windowBytes int64, sharedBytes int
 	}
 }
 
-func TestAConnectionRunsFewStreamsAtATime(t *testing.T) {
-	const openMax, streams = 8, 40
+func TestAConnectionRunsALimitedNumberOfStreams(t *testing.T) {
+	const openMax, streams = 128, 256
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var open atomic.Int64
