@@ -177,7 +177,10 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		return err
 	}
 	defer lock.Close()
-	c.memory.Limit = budget.Limit(c.memory.Budget)
+	c.memory.Limit = c.memory.Budget
+	if !c.split { // a separate gateway reads the container's limit itself
+		c.memory.Limit = budget.Limit(c.memory.Budget)
+	}
 	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
 	run, err := c.cluster(dir, addrs, log)
 	if err != nil {

@@ -38,6 +38,9 @@ type server struct {
 	tls     *tls.Config // nil without TLS
 }
 
+// splitTarget is all processes of "quartet up --split" in one cgroup.
+var splitTarget = target{"up-split", "up", 512 << 20, 100, false}
+
 // startServer starts a cluster of one member, or of three if the test will stop its quorum.
 func startServer(t *testing.T, binaries *harness.Binaries, tg target, outage, secure bool) *server {
 	s := &server{cgroup: newCgroup(t, tg.limit)}
@@ -57,6 +60,12 @@ func startServer(t *testing.T, binaries *harness.Binaries, tg target, outage, se
 	check(t, err)
 	s.address = ports.Loopback(port + 2*members)
 	s.console = ports.Loopback(port + 2*members + 1)
+	if tg == splitTarget {
+		s.address = ports.Loopback(port) // two further gateways follow
+		check(t, s.AddProgram(tg.process, "sh", s.command(program, "up", "--split", "--members=1", "--gateways=3", "--log-level=info",
+			"--client-addr="+s.address, "--data-dir="+s.DataDir(tg.process))...))
+		return s
+	}
 	url := "http://" + s.address
 	var tlsFlags, peers, initial []string
 	if secure {

@@ -66,6 +66,9 @@ func TestOrdinaryLoads(t *testing.T) {
 			}
 		}
 	}
+	t.Run("agents/up-split/direct", func(t *testing.T) {
+		newRun(t, binaries, row{loads: []load{agents(1700)}, ordinary: true}, splitTarget, ordinaryShapes[0]).execute()
+	})
 }
 
 // agents is clients that each hold a lease, watch a key, and renew the lease once all others have arrived.
