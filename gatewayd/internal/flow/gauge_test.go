@@ -109,6 +109,20 @@ func TestEstimatesAreAddedToEveryRecentReading(t *testing.T) {
 	})
 }
 
+func TestWaveOfCallsIsNotAddedToThePreviousWave(t *testing.T) {
+	inProcess(t, 150*mib, func(t *testing.T, p *process) {
+		measure := func(live int64) {
+			p.live.Store(live)
+			p.collect()
+			p.need()
+		}
+		measure(30 * mib)
+		p.hold(calls, 120*mib)
+		measure(140 * mib)
+		p.expectNeed(t, "when the second wave has allocated", 150)
+	})
+}
+
 func TestHighEstimateIsMeasuredWithoutAllocations(t *testing.T) {
 	inProcess(t, 20*mib, func(t *testing.T, p *process) {
 		p.hold(streams, 200*mib)
