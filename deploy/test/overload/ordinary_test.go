@@ -2,6 +2,7 @@ package overload
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -24,11 +25,11 @@ var ordinaryShapes = []shape{{name: "direct", many: true}, {name: "proxy", proxy
 // ordinaryTable returns loads that a server without any protection serves within two thirds of its container. Each row has
 // the number of clients of a member: those that connect directly, and those behind the proxy.
 func ordinaryTable() []ordinaryRow {
-	page := get.with(&pb.RangeRequest{Key: []byte("data/"), RangeEnd: []byte("data0")})
 	return []ordinaryRow{
 		{"agents", 1700, 600, agents},
 		{"watch-streams", 2400, 1400, func(n int) load { return watchersOfOnePut(n, 100, 0) }},
 		{"paused-watchers", 1000, 500, func(n int) load { return watchersOfOnePut(n, 500e3, pauseTime) }},
+		{"paused-range-streams", 20, 30, pausedRangeStreams},
 		{"watchers", 100, 100, func(n int) load { return idleWatchers(n, 900) }},
 		{"locks", 700, 600, func(n int) load { return contenders(n, lockRequest) }},
 		{"small-puts", 1400, 1400, func(n int) load { return repeated(n, 10, 0, smallPut) }},
@@ -36,7 +37,7 @@ func ordinaryTable() []ordinaryRow {
 			return repeated(n, 10, 0, put.with(&pb.PutRequest{Key: []byte("object"), Value: value(8e3), PrevKv: true}))
 		}},
 		{"uploads", 20, 20, func(n int) load { return repeated(n, 5, 0, putOf(1e6)) }},
-		{"lists", 20, 20, func(n int) load { return repeated(n, 5, 50, page) }},
+		{"lists", 20, 20, func(n int) load { return repeated(n, 5, 50, get.with(listAll)) }},
 	}
 }
 
@@ -118,6 +119,28 @@ func watchersOfOnePut(clients, size int, paused time.Duration) load {
 			pause(r.ctx, paused)
 		})
 		return func(c *caller) error { return c.follow([]byte("config"), first, 0, 1) }
+	}}
+}
+
+// pausedRangeStreams is clients that each list 8 MB, and pause after the first chunk.
+func pausedRangeStreams(clients int) load {
+	return load{calls: clients, finishEvery: 1, prepare: func(r *run) action {
+		r.fillData(80)
+		r.during = append(r.during, func() { pause(r.ctx, pauseTime) })
+		return func(c *caller) error {
+			receive, err := c.open(c.ctx, rangeStream.with(listAll))
+			if err == nil {
+				err = c.freeze()
+			}
+			for err == nil {
+				err = receive(nil)
+				c.progress.Add(1)
+			}
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		}
 	}}
 }
 

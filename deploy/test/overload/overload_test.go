@@ -32,6 +32,8 @@ const (
 
 	manyConnections = 1000
 	fewConnections  = 8
+	// clientQueueMax is the number of queued frames at which gRPC's client stops reading its connection.
+	clientQueueMax = 10_000
 )
 
 // shape is how the calls of a load reach the server. An HTTP/1 connection carries one call, so json-conns has at most
@@ -134,13 +136,15 @@ func (r *run) execute() {
 	thaw := make(chan struct{})
 	var unfinished, running atomic.Int64
 	for i, l := range r.row.loads {
-		for _, c := range r.callers(loadCtx, l, thaw) {
+		callers := r.callers(loadCtx, l, thaw)
+		frozen := l.frozen || (r.shape.proxy && len(callers) > clientQueueMax)
+		for _, c := range callers {
 			running.Add(1)
 			if c.thaw != nil {
 				unfinished.Add(1)
 			}
 			background.Go(func() {
-				r.count(outcome(actions[i](c), loadCtx.Err() != nil, l.frozen, r.row.outage))
+				r.count(outcome(actions[i](c), loadCtx.Err() != nil, frozen, r.row.outage))
 				running.Add(-1)
 				if c.thaw != nil {
 					unfinished.Add(-1)

@@ -19,7 +19,6 @@ import (
 
 // table returns the rows. The numbers are those for a member.
 func table() []row {
-	listAll := &pb.RangeRequest{Key: []byte("data/"), RangeEnd: []byte("data0")}
 	unreadRanges := unread(2000, 20, get.with(listAll))
 	largePuts := finite(1000, putOf(1e6))
 	gzipPuts := put.with(&pb.PutRequest{Key: []byte("upload"), Value: make([]byte, 1e6)})
@@ -150,6 +149,7 @@ var (
 
 	smallPut = put.with(&pb.PutRequest{Key: []byte("small"), Value: []byte("value")})
 	smallGet = get.with(&pb.RangeRequest{Key: []byte("small")})
+	listAll  = &pb.RangeRequest{Key: []byte("data/"), RangeEnd: []byte("data0")}
 )
 
 // finite is copies of a request, which must all finish.

@@ -240,6 +240,21 @@ func TestStreamsOfNetHTTPArePaced(t *testing.T) {
 	}
 }
 
+func TestUnreadStreamsOfNetHTTPCloseTheirConnectionOnlyWithoutMemory(t *testing.T) {
+	for live, want := range map[int64]bool{processBytes - mib: false, processBytes + mib: true} {
+		inProcess(t, live, func(t *testing.T, p *process) {
+			c := &http2Conn{intake: newCaller(t, p.Budget).intake, open: map[uint32]struct{}{}}
+			for id := range uint32(2 * excessStreams) {
+				c.open[id] = struct{}{}
+				c.awaitExcess()
+			}
+			if c.intake.closed.Load() != want {
+				t.Errorf("at %d MiB, the connection was closed: %v", live/mib, !want)
+			}
+		})
+	}
+}
+
 func TestLargeMessagesLeaveRoomForMediumOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := estimating()

@@ -198,6 +198,29 @@ func TestResponsesWaitForMemoryThatFrozenClientsHold(t *testing.T) {
 	})
 }
 
+func TestStreamsThatReadAheadDisconnectOnlyInAMeasuredShortage(t *testing.T) {
+	for live, want := range map[int64]bool{60 * mib: false, 185 * mib: true} {
+		inProcess(t, live, func(t *testing.T, p *process) {
+			paused := newCaller(t, p.Budget)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			for range 100 {
+				call, _ := paused.begin()
+				err := call.ReadAhead(ctx, 5*mib)
+				if err != nil || paused.closed.Err() != nil {
+					break
+				}
+				call.owe(true)
+			}
+			closed := paused.closed.Err() != nil
+			if closed != want {
+				t.Errorf("at %d MiB, the connection was closed: %v", live/mib, closed)
+			}
+			time.Sleep(time.Minute)
+		})
+	}
+}
+
 func TestWritesWaitForMemoryThatUnreadAnswersHold(t *testing.T) {
 	inProcess(t, 200*mib, func(t *testing.T, p *process) {
 		for range p.guarantee() / mib {

@@ -58,7 +58,7 @@
 //	admission of several keys                 kv.Server.admit             5 min
 //	a cache that is behind the read index     cache                       10 ms, then a store serves the read
 //	the store                                 rpc.Edge.WhileServable      none while a store can serve it; else 1 to 2 request timeouts
-//	one of a connection's 128 RangeStreams    kv.Server.streamChunks      5 min
+//	one of the connection's RangeStreams      kv.Server.streamChunks      5 min
 //	memory for a RangeStream                  Call.ReadAhead              5 min
 //	admission of a scan, or of each chunk     kv.Server.admit             5 min
 //	the chunks of a scan                      kv.Server.scanChunks        the same as for the store

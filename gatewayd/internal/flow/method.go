@@ -70,12 +70,14 @@ var (
 	hashMethod     = &method{kind: calls, bytes: 2 * heavyCallBytes, level: refuseLevel}
 	electionMethod = &method{kind: streams, bytes: clientBytes, level: refuseLevel, patience: patience, election: true}
 	methods        = map[string]*method{
-		pb.KV_Put_FullMethodName:           {kind: calls, bytes: putBytes, level: refuseLevel},
-		pb.KV_Range_FullMethodName:         lightMethod,
-		pb.KV_Txn_FullMethodName:           lightMethod,
-		pb.KV_DeleteRange_FullMethodName:   lightMethod,
-		pb.Lease_LeaseGrant_FullMethodName: lightMethod,
-		pb.Watch_Watch_FullMethodName:      {kind: streams, bytes: streamBytes, level: refuseLevel, patience: patience, manyRequests: true, retried: true},
+		pb.KV_Put_FullMethodName:                {kind: calls, bytes: putBytes, level: refuseLevel},
+		pb.KV_Range_FullMethodName:              lightMethod,
+		pb.KV_Txn_FullMethodName:                lightMethod,
+		pb.KV_DeleteRange_FullMethodName:        lightMethod,
+		pb.Lease_LeaseGrant_FullMethodName:      lightMethod,
+		pb.Lease_LeaseRevoke_FullMethodName:     lightMethod,
+		pb.Lease_LeaseTimeToLive_FullMethodName: lightMethod,
+		pb.Watch_Watch_FullMethodName:           {kind: streams, bytes: streamBytes, level: refuseLevel, patience: patience, manyRequests: true, retried: true},
 		// A lease may expire while its stream waits, so the client must soon try another endpoint.
 		pb.Lease_LeaseKeepAlive_FullMethodName: {
 			kind: keepAlives, bytes: streamBytes, level: keepAliveLevel, patience: tickInterval, manyRequests: true, retried: true,

@@ -99,7 +99,7 @@ func (c *Call) persist(ctx context.Context, admit func() bool) error {
 		if !admitted {
 			b.alertLocked()
 		}
-		if b.limits.Other == nil && b.gauge.latest.needed+b.guarantee() <= b.bytesAt(m.level) {
+		if !b.measuredAboveLocked(b.guarantee(), m.level) {
 			limit *= uncertainFactor
 		}
 		if m.kind == streams && !c.conn.refusedSince.IsZero() {

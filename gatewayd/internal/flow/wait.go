@@ -46,14 +46,15 @@ func (b *Budget) wakeLocked() {
 }
 
 // ReadAhead waits until a stream may read from a store at the pace of its client, and counts the bytes that the store sends
-// ahead. A store in the same process holds twice as much again. The caller must call EndReadAhead, also after an error.
+// ahead. A store in the same process holds twice as much again. Most streams need far less, so only a measurement can make the
+// wait a reason to close connections. The caller must call EndReadAhead, also after an error.
 func (c *Call) ReadAhead(ctx context.Context, bytes int64) error {
 	if !c.limited() {
 		return nil
 	}
 	return c.budget.await(ctx, func() bool {
 		taken := c.takeLocked(ahead, 3*bytes, waitLevel, false)
-		if !taken {
+		if !taken && c.budget.measuredAboveLocked(3*bytes+c.budget.guarantee(), waitLevel) {
 			c.budget.starveLocked()
 		}
 		return taken

@@ -18,6 +18,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -58,7 +59,7 @@ func TestBacklogOfScansIsPassedAndEndsAtStop(t *testing.T) {
 }
 
 func TestUnreadStreamsDoNotBlockScans(t *testing.T) {
-	g := start(t, time.Minute)
+	g := startWithMemory(t, time.Minute, fixedUsers{auth.New()}, 1<<30)
 	g.scan = func(_ *storepb.ScanRequest, each func(*storepb.ScanChunk) error) (err error) {
 		for err == nil {
 			err = each(&storepb.ScanChunk{Kvs: make([]byte, 8<<10)})
@@ -135,8 +136,8 @@ func testWritesWaitForAdmission(t *testing.T, windowBytes int64, sharedBytes int
 	}
 }
 
-func TestAConnectionRunsALimitedNumberOfStreams(t *testing.T) {
-	const openMax, streams = 128, 256
+func TestAConnectionRunsFewStreamsAtATime(t *testing.T) {
+	const openMax, streams = 8, 40
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var open atomic.Int64

@@ -120,6 +120,11 @@ func startWith(t *testing.T, requestTimeout time.Duration, users *auth.State) *g
 
 func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Callers) *gateway {
 	t.Helper()
+	return startWithMemory(t, requestTimeout, callers, 4<<20)
+}
+
+func startWithMemory(t *testing.T, requestTimeout time.Duration, callers kv.Callers, waitingBytesMax int64) *gateway {
+	t.Helper()
 	g := &gateway{circle: &circle{index: logid.ID{Epoch: 3, Index: 40, Term: 6}, term: 6}}
 	g.edge = rpc.New(rpc.Config{
 		Identity:  rpc.Identity{ClusterID: 0xc1, MemberID: 0xe1},
@@ -132,7 +137,7 @@ func startWithCallers(t *testing.T, requestTimeout time.Duration, callers kv.Cal
 	budget := flow.NewBudget(flow.Limits{Share: 1 << 30, Unsent: 4 << 20}, slog.New(slog.DiscardHandler))
 	server := grpc.NewServer(grpc.ForceServerCodecV2(codec.NewCodec()), grpc.UnaryInterceptor(g.edge.Unary), grpc.StreamInterceptor(g.edge.Stream),
 		grpc.InTapHandle(flow.BeginCall), grpc.ReadBufferSize(0), grpc.MaxSendMsgSize(math.MaxInt32), grpc.Creds(listener.Credentials(new(atomic.Int64), 0)))
-	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: 4 << 20}, kv.Deps{
+	kv.New(kv.Config{RequestBytesMax: requestBytesMax, TxnOpsMax: 8, WaitingBytesMax: waitingBytesMax}, kv.Deps{
 		Budget: budget,
 		Edge:   g.edge, Session: g.circle, Index: g.circle, Reader: g.circle, Cache: g.cache, Callers: callers,
 		WaitCompacted: func(ctx context.Context, revision int64) error { return g.compacted(ctx, revision) },
