@@ -240,16 +240,26 @@ func TestStreamsOfNetHTTPArePaced(t *testing.T) {
 	}
 }
 
-func TestUnreadStreamsOfNetHTTPCloseTheirConnectionOnlyWithoutMemory(t *testing.T) {
-	for live, want := range map[int64]bool{processBytes - mib: false, processBytes + mib: true} {
-		inProcess(t, live, func(t *testing.T, p *process) {
-			c := &http2Conn{intake: newCaller(t, p.Budget).intake, open: map[uint32]struct{}{}}
+func TestStreamsOfNetHTTPCloseOnlyAnUnreadConnectionWithoutMemory(t *testing.T) {
+	for _, test := range []struct {
+		live           int64
+		unread, closed bool
+	}{{processBytes - mib, true, false}, {processBytes + mib, false, false}, {processBytes + mib, true, true}} {
+		inProcess(t, test.live, func(t *testing.T, p *process) {
+			server, _ := net.Pipe()
+			conn := p.Budget.open(server)
+			defer conn.Close()
+			c := &http2Conn{Conn: conn, intake: conn, open: map[uint32]struct{}{}}
+			if test.unread {
+				go c.Write([]byte{0})
+				synctest.Wait()
+			}
 			for id := range uint32(2 * excessStreams) {
 				c.open[id] = struct{}{}
 				c.awaitExcess()
 			}
-			if c.intake.closed.Load() != want {
-				t.Errorf("at %d MiB, the connection was closed: %v", live/mib, !want)
+			if conn.closed.Load() != test.closed {
+				t.Errorf("%+v: the connection was closed: %v", test, !test.closed)
 			}
 		})
 	}
