@@ -7,7 +7,9 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"syscall"
 	"testing"
+	"time"
 )
 
 const cgroupRoot = "/sys/fs/cgroup"
@@ -32,7 +34,7 @@ func newCgroup(t *testing.T, limit int) cgroup {
 	var err error
 	g.dir, err = os.MkdirTemp(parent, "quartet-")
 	if err == nil {
-		t.Cleanup(func() { check(t, os.Remove(g.dir)) })
+		t.Cleanup(func() { check(t, g.remove()) })
 		err = g.setLimit(limit)
 	}
 	if err != nil && os.Getenv("CI") == "" {
@@ -40,6 +42,16 @@ func newCgroup(t *testing.T, limit int) cgroup {
 	}
 	check(t, err)
 	return g
+}
+
+// remove deletes the cgroup once it is empty. The children of a killed process end a moment after it.
+func (g cgroup) remove() error {
+	for end := time.Now().Add(patience); ; time.Sleep(pollEvery) {
+		err := os.Remove(g.dir)
+		if !errors.Is(err, syscall.EBUSY) || time.Now().After(end) {
+			return err
+		}
+	}
 }
 
 func (g cgroup) setLimit(limit int) error {
