@@ -122,8 +122,11 @@ func TestUploadsThatFitTheLimitStayConnected(t *testing.T) {
 		c := &intake{Conn: server, budget: u}
 		body := &Body{ReadCloser: io.NopCloser(bytes.NewReader(text)), intake: c, bytesMax: 2 * mib}
 		io.CopyN(io.Discard, body, int64(len(text)))
-		if len(u.unfinished.holders) != min(i, clients) {
-			t.Fatalf("%d of %d uploads are connected, with room for %d", len(u.unfinished.holders), i, clients)
+		u.mu.Lock()
+		connected := len(u.unfinished.holders)
+		u.mu.Unlock()
+		if connected != min(i, clients) {
+			t.Fatalf("%d of %d uploads are connected, with room for %d", connected, i, clients)
 		}
 	}
 }
