@@ -150,6 +150,29 @@ func TestRepeatedRefusalsBackOff(t *testing.T) {
 	})
 }
 
+// Behind a proxy, one client can find room while the others are still being refused.
+func TestBackoffLastsWhileOtherStreamsWait(t *testing.T) {
+	inProcess(t, 230*mib, func(t *testing.T, p *process) {
+		p.hold(streams, p.guarantee())
+		proxy := provenConn()
+		for range 8 {
+			_ = p.open(t.Context(), proxy, watch) // it is refused
+		}
+		err := p.call(proxy, watch).begin(0)
+		p.settle(0)
+		err = errors.Join(err, p.open(t.Context(), proxy, watch))
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.settle(230 * mib)
+		began := time.Now()
+		err = p.open(t.Context(), proxy, watch)
+		if !errors.Is(err, errShort) || time.Since(began) != backoffMax {
+			t.Errorf("the next stream has ended after %v with %v", time.Since(began), err)
+		}
+	})
+}
+
 func TestDeferredStreamsAreLimited(t *testing.T) {
 	inProcess(t, 230*mib, func(t *testing.T, p *process) {
 		p.hold(streams, p.guarantee())
