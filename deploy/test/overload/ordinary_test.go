@@ -29,7 +29,7 @@ func ordinaryTable() []ordinaryRow {
 		{"agents", 1700, 600, agents},
 		{"watch-streams", 2400, 1400, func(n int) load { return watchersOfOnePut(n, 100, 0) }},
 		{"paused-watchers", 1000, 500, func(n int) load { return watchersOfOnePut(n, 500e3, pauseTime) }},
-		{"paused-range-streams", 10, 14, pausedRangeStreams},
+		{"paused-range-streams", 12, 14, pausedRangeStreams},
 		{"watchers", 100, 100, func(n int) load { return idleWatchers(n, 900) }},
 		{"locks", 700, 600, func(n int) load { return contenders(n, lockRequest) }},
 		{"small-puts", 1400, 1400, func(n int) load { return repeated(n, 10, 0, smallPut) }},

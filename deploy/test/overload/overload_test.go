@@ -84,9 +84,13 @@ type run struct {
 	admin   client          // prepares the loads
 	during  []func()        // what the loads do once they have arrived
 	closers []func()
+	// makeRoom ends leaving, which is the context of half of the calls that read but never finish.
+	leaving  context.Context
+	makeRoom func()
 
 	progress                   atomic.Int64 // responses and ended calls
 	peakAnonymous, peakSockets atomic.Int64
+	peakTotal                  atomic.Int64 // of their sum, which cgroup v2 limits
 
 	mu       sync.Mutex
 	outcomes map[string]int // calls by outcome; an unexpected error counts under its text
@@ -133,6 +137,7 @@ func (r *run) execute() {
 
 	loadCtx, endLoad := context.WithCancel(r.ctx)
 	defer endLoad()
+	r.leaving, r.makeRoom = context.WithCancel(loadCtx)
 	thaw := make(chan struct{})
 	var unfinished, running atomic.Int64
 	for i, l := range r.row.loads {
@@ -144,7 +149,7 @@ func (r *run) execute() {
 				unfinished.Add(1)
 			}
 			background.Go(func() {
-				r.count(outcome(actions[i](c), loadCtx.Err() != nil, frozen, r.row.outage))
+				r.count(outcome(actions[i](c), c.ctx.Err() != nil, frozen, r.row.outage))
 				running.Add(-1)
 				if c.thaw != nil {
 					unfinished.Add(-1)
@@ -206,6 +211,9 @@ func (r *run) callers(ctx context.Context, l load, thaw <-chan struct{}) (all []
 		if l.finishEvery > 0 && i%max(connections, fewConnections)%l.finishEvery == 0 {
 			c.thaw = thaw
 		}
+		if l.finishEvery == 0 && !l.frozen && i/fewConnections%2 == 0 {
+			c.ctx = r.leaving
+		}
 		all = append(all, c)
 	}
 	return all
@@ -217,6 +225,7 @@ func (r *run) monitor(ctx context.Context, cancel func()) {
 		anonymous, sockets := r.usage()
 		r.peakAnonymous.Store(max(r.peakAnonymous.Load(), anonymous))
 		r.peakSockets.Store(max(r.peakSockets.Load(), sockets))
+		r.peakTotal.Store(max(r.peakTotal.Load(), anonymous+sockets))
 		_, exited := r.Exited(r.target.process)
 		if exited {
 			cancel()
@@ -335,8 +344,8 @@ func (r *run) report(duration time.Duration) {
 	for _, n := range r.outcomes {
 		other += n
 	}
-	r.t.Logf("peak anonymous %d MiB, peak sockets %d MiB, %sother %d, %.1f s",
-		r.peakAnonymous.Load()>>20, r.peakSockets.Load()>>20, counts, other, duration.Seconds())
+	r.t.Logf("peak anonymous %d MiB, peak sockets %d MiB, peak of both %d MiB, %sother %d, %.1f s",
+		r.peakAnonymous.Load()>>20, r.peakSockets.Load()>>20, r.peakTotal.Load()>>20, counts, other, duration.Seconds())
 	_, exited := r.Exited(r.target.process)
 	if exited || r.oomKills() > 0 {
 		r.t.Errorf("the server has died; OOM kills in its cgroup: %d", r.oomKills())

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -76,6 +77,9 @@ func table() []row {
 
 		// Each load of a row has an equal share of its calls.
 		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(30_000, lockRequest)}},
+		{name: "watchers-at-a-full-server", only: "grpc-streams", loads: []load{
+			gradual(idleWatchers(20_000, 1), 0), gradual(stalledInHistory(24, 256<<10, 1), 20*time.Second),
+		}},
 	}
 }
 
@@ -157,6 +161,19 @@ func finite(calls int, req request) load {
 	return load{calls: calls, finishEvery: 1, prepare: func(*run) action {
 		return func(c *caller) error { return c.call(req) }
 	}}
+}
+
+// gradual starts the calls of a load one after another, the first after a delay.
+func gradual(l load, delay time.Duration) load {
+	prepare := l.prepare
+	l.prepare = func(r *run) action {
+		act := prepare(r)
+		return func(c *caller) error {
+			pause(c.ctx, delay+time.Duration(c.index)*time.Millisecond)
+			return act(c)
+		}
+	}
+	return l
 }
 
 func putOf(size int) request {

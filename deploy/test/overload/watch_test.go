@@ -3,6 +3,7 @@ package overload
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -70,6 +71,9 @@ func stalledInLargeRevision() load {
 
 // follow watches a key from a revision, and reads nothing until the thaw. It must then get each version after seen, up
 // to last, in order. After a refusal or a disconnect, it resumes behind its last event.
+//
+// A server ends no healthy stream in favor of a new one. If the watcher is still refused when the stalled clients must have been
+// disconnected, some of those streams therefore leave. An admitted watcher gets no such help.
 func (c *caller) follow(key []byte, revision, seen, last int64) error {
 	attempt := func() error {
 		ctx, cancel := context.WithCancel(c.ctx)
@@ -93,6 +97,7 @@ func (c *caller) follow(key []byte, revision, seen, last int64) error {
 		}
 		return err
 	}
+	thawedAt := sync.OnceValue(time.Now)
 	for {
 		err := attempt()
 		if err == nil || c.thaw == nil || (!isRefusal(err) && !isDisconnect(err)) {
@@ -100,6 +105,9 @@ func (c *caller) follow(key []byte, revision, seen, last int64) error {
 		}
 		if c.freeze() != nil || !pause(c.ctx, 250*time.Millisecond) {
 			return c.ctx.Err()
+		}
+		if time.Since(thawedAt()) > pauseTime && isRefusal(err) {
+			c.makeRoom()
 		}
 	}
 }
