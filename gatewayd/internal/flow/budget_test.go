@@ -84,6 +84,38 @@ func TestOrderOfRefusals(t *testing.T) {
 	}
 }
 
+// A storm of new connections must not multiply the room for lone calls.
+func TestOnlyAProvenConnectionHasASecondLoneCall(t *testing.T) {
+	inProcess(t, 250*mib, func(t *testing.T, p *process) {
+		p.hold(calls, p.guarantee())
+		for _, conn := range []*intake{{}, provenConn()} {
+			first, second := p.open(t.Context(), conn, put), p.open(t.Context(), conn, put)
+			if first != nil || (second == nil) != conn.proven {
+				t.Errorf("with proven = %v, the calls got %v and %v", conn.proven, first, second)
+			}
+		}
+	})
+}
+
+// The bytes of these requests are within a connection's allowance, but gRPC's queue takes far more.
+func TestTinyRequestsSentAheadCountAsUnfinished(t *testing.T) {
+	for live, want := range map[int64]bool{0: false, processBytes: true} {
+		inProcess(t, live, func(t *testing.T, p *process) {
+			for range 1100 {
+				server, _ := net.Pipe()
+				c := &grpcCall{opened: true, buffered: 7 * queuedRequestsMax, complete: queuedRequestsMax}
+				c.budget = p.Budget
+				c.conn = p.Budget.open(server)
+				c.method = methodOf(keepAlive)
+				c.countLocked()
+			}
+			if (p.Usage().Refusals > 0) != want {
+				t.Errorf("at %d MiB, %d connections were closed", live/mib, p.Usage().Refusals)
+			}
+		})
+	}
+}
+
 // Leases or caches can take all of the budget.
 func TestEachKindHasAGuarantee(t *testing.T) {
 	inProcess(t, 2*processBytes, func(t *testing.T, p *process) {

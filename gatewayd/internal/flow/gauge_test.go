@@ -2,6 +2,7 @@ package flow
 
 import (
 	"log/slog"
+	"net"
 	"runtime"
 	"sync/atomic"
 	"testing"
@@ -120,6 +121,21 @@ func TestWaveOfCallsIsNotAddedToThePreviousWave(t *testing.T) {
 		p.hold(calls, 120*mib)
 		measure(140 * mib)
 		p.expectNeed(t, "when the second wave has allocated", 150)
+	})
+}
+
+func TestNewConnectionsCountBeforeTheyAreMeasured(t *testing.T) {
+	inProcess(t, 20*mib, func(t *testing.T, p *process) {
+		var conns []*intake
+		for range 10 * mib / connectionBytes {
+			server, _ := net.Pipe()
+			conns = append(conns, p.Budget.open(server))
+		}
+		p.expectNeed(t, "with new connections", 30)
+		for _, conn := range conns {
+			conn.Close()
+		}
+		p.expectNeed(t, "after they have closed", 20)
 	})
 }
 

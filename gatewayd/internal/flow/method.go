@@ -23,6 +23,8 @@ const (
 	putBytes             = 12 << 10
 	heavyCallBytes       = 32 << 10
 	includedRequestBytes = 1 << 10
+	// connectionBytes covers the goroutines and buffers of the smallest connection.
+	connectionBytes = 32 << 10
 	// deferredBytes covers a call that waits for admission.
 	deferredBytes = 8 << 10
 	// streamBytes covers the two goroutines of a watch or keep-alive stream.

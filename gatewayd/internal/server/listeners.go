@@ -79,7 +79,7 @@ func Listen(c ListenConfig) (*Listeners, error) {
 	return l, nil
 }
 
-// Budget returns the account of the clients' memory, or nil if it has no limit.
+// Budget returns the account of the clients' memory.
 func (l *Listeners) Budget() *flow.Budget { return l.budget }
 
 func (l *Listeners) open(c ListenConfig) (err error) {

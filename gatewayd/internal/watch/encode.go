@@ -34,7 +34,7 @@ type Message struct {
 func (m *Message) Buffers() mem.BufferSlice { return m.buffers }
 
 // Len returns the size of the encoded response.
-func (m *Message) Len() int { return m.bytes }
+func (m *Message) Len() int64 { return int64(m.bytes) }
 
 // newMessage puts a response together: an encoded header, the watch id, and
 // encoded events.
