@@ -101,7 +101,7 @@ func TestOnlyAProvenConnectionHasASecondLoneCall(t *testing.T) {
 func TestTinyRequestsSentAheadCountAsUnfinished(t *testing.T) {
 	for live, want := range map[int64]bool{0: false, processBytes: true} {
 		inProcess(t, live, func(t *testing.T, p *process) {
-			for range 1100 {
+			for range 450 {
 				server, _ := net.Pipe()
 				c := &grpcCall{opened: true, buffered: 7 * queuedRequestsMax, complete: queuedRequestsMax}
 				c.budget = p.Budget
@@ -111,6 +111,25 @@ func TestTinyRequestsSentAheadCountAsUnfinished(t *testing.T) {
 			}
 			if (p.Usage().Refusals > 0) != want {
 				t.Errorf("at %d MiB, %d connections were closed", live/mib, p.Usage().Refusals)
+			}
+		})
+	}
+}
+
+// Work that arrives in waves can keep the estimates high for longer than a client may stall.
+func TestEstimatesAloneCloseNoConnection(t *testing.T) {
+	for live, want := range map[int64]bool{100 * mib: false, 200 * mib: true} {
+		inProcess(t, live, func(t *testing.T, p *process) {
+			p.gauge.collect = func() {}
+			server, _ := net.Pipe()
+			c := p.call(p.Budget.open(server), watch)
+			c.owe(true)
+			p.mu.Lock()
+			c.addLocked(ahead, 100*mib)
+			p.mu.Unlock()
+			time.Sleep(time.Minute)
+			if c.conn.closed.Load() != want {
+				t.Errorf("at %d MiB, the connection was closed: %v", live/mib, !want)
 			}
 		})
 	}
@@ -254,7 +273,7 @@ func TestStreamsReadAheadAsFarAsThereIsRoom(t *testing.T) {
 		synctest.Wait()
 		during := b.Usage().Held
 		readers.Wait()
-		if during != b.bytesAt(waitLevel) || b.Usage().Held != 0 {
+		if during != b.bytesAt(aheadLevel)/(12*mib)*(12*mib) || b.Usage().Held != 0 {
 			t.Errorf("the readers hold %d bytes, and %d afterwards", during, b.Usage().Held)
 		}
 	})

@@ -57,7 +57,7 @@ func (b *Budget) starveLocked() {
 	b.alertLocked()
 }
 
-// tick measures the memory again, ends the waits for which there is room, and closes the connections of stalled clients.
+// tick measures the memory again, ends the waits for which there is room, and closes stalled connections in a measured shortage.
 func (b *Budget) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -67,7 +67,7 @@ func (b *Budget) tick() {
 	need := b.needLocked()
 	b.ageOverdraftLocked()
 	b.wakeLocked()
-	short := need > b.bytesAt(waitLevel) || b.alert.starved > 0
+	short := (need > b.bytesAt(waitLevel) && b.measuredAboveLocked(b.held[uploads], waitLevel)) || b.alert.starved > 0
 	unsentExcess := b.responses.bytes - b.limits.Unsent
 	stalled := b.stalledLocked(short || unsentExcess > 0)
 	if short {

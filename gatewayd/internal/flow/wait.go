@@ -53,8 +53,8 @@ func (c *Call) ReadAhead(ctx context.Context, bytes int64) error {
 		return nil
 	}
 	return c.budget.await(ctx, func() bool {
-		taken := c.takeLocked(ahead, 3*bytes, waitLevel, false)
-		if !taken && c.budget.measuredAboveLocked(3*bytes+c.budget.guarantee(), waitLevel) {
+		taken := c.takeLocked(ahead, 3*bytes, aheadLevel, false)
+		if !taken && c.budget.measuredAboveLocked(3*bytes+c.budget.guarantee(), aheadLevel) {
 			c.budget.starveLocked()
 		}
 		return taken
