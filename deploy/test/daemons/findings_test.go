@@ -53,6 +53,7 @@ func TestCutOffGatewayClaimsNothingAboutTheOthers(t *testing.T) {
 			return summary
 		}
 		c.moveLeader(t, 0)
+		eventually(t, "both gateways have registered", func() bool { return len(later().Gateways) == 2 })
 		g.calls.block(address(1), errBlocked)
 		other.calls.block("/", errBlocked)
 		summary := later()
