@@ -199,7 +199,7 @@ func TestResponsesWaitForMemoryThatFrozenClientsHold(t *testing.T) {
 }
 
 func TestStreamsThatReadAheadDisconnectOnlyInAMeasuredShortage(t *testing.T) {
-	for live, want := range map[int64]bool{60 * mib: false, 180 * mib: false, 200 * mib: true} {
+	for live, want := range map[int64]bool{60 * mib: false, 180 * mib: false, 188 * mib: true, 200 * mib: true} {
 		inProcess(t, live, func(t *testing.T, p *process) {
 			paused := newCaller(t, p.Budget)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

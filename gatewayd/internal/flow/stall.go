@@ -57,7 +57,7 @@ func (b *Budget) starveLocked() {
 	b.alertLocked()
 }
 
-// tick measures the memory again, ends the waits for which there is room, and closes stalled connections in a measured shortage.
+// tick measures the memory again, ends the waits for which there is room, and closes stalled connections if room is lacking.
 func (b *Budget) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
