@@ -2,16 +2,20 @@ package consensusd_test
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // abandon returns a stopped member with committed entries that the two running members have lost. With elections,
@@ -93,6 +97,26 @@ func TestAbandonedLogEndsAMemberWithoutSelfHeal(t *testing.T) {
 	propose(t, c.leader(), "d")
 	if !m.store.has("lost 3") {
 		t.Errorf("the store has %q", m.store.payloads())
+	}
+}
+
+// verdictDenied is a file system on which another user owns the verdict.
+type verdictDenied struct{ filesys.FS }
+
+func (d verdictDenied) Open(name string, options ...vfs.OpenOption) (vfs.File, error) {
+	if strings.HasSuffix(name, ".verdict") {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrPermission}
+	}
+	return d.FS.Open(name, options...)
+}
+
+func TestVerdictOfAnotherUserStopsTheStart(t *testing.T) {
+	t.Parallel()
+	m := newCluster(t, 1).leader()
+	m.halt()
+	_, err := consensusd.New(m.cfg, consensusd.Deps{Log: discard, Metrics: newRegistry(), Dialer: m.gate, FS: verdictDenied{filesys.OS()}})
+	if !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("New returned %v", err)
 	}
 }
 

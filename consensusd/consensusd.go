@@ -178,8 +178,8 @@ var ErrRestore = errors.New("all members are empty, but the backup location is n
 var ErrOtherFirstMembership = errors.New("was created for a different initial membership")
 
 // New opens or creates the log. A member with Join first queries its cluster, for at most ten seconds. With
-// SelfHeal, a missing or unusable log is no error, because Run obtains a new one. The caller must call Run,
-// which closes the log.
+// SelfHeal, a missing or unusable log is no error, because Run obtains a new one. Missing permission for the files is
+// always an error. The caller must call Run, which closes the log.
 func New(cfg Config, deps Deps) (*Consensusd, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -201,6 +201,9 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 	}
 	c.PublishSettings(map[string]string{"election-timeout": cfg.ElectionTimeout.String()})
 	verdict, err := c.dir().ReadVerdict()
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, err
+	}
 	if err != nil {
 		deps.Log.Warn("reading the record of an abandoned Raft log failed; the peers will reveal that log again", "err", err)
 	}

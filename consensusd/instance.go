@@ -262,6 +262,9 @@ func (in *instance) lacks(r *consensuspb.Receipt) bool {
 
 // run runs the Raft node until ctx ends or the node fails, and closes the log. With SelfHeal, an existing
 // log takes part in no election until the local store has had listenTime to reveal a rollback.
+//
+// If the log has lost entries, run records that in the directory. The peers that have revealed the loss may be down
+// at the next start, or may have restarted and forgotten it.
 func (in *instance) run(ctx context.Context) error {
 	if !in.cfg.SelfHeal || in.openedLast == 0 {
 		in.connect()
@@ -284,7 +287,11 @@ func (in *instance) run(ctx context.Context) error {
 	}
 	g.Go(func() error {
 		defer stop()
-		return in.node.Run(ctx)
+		err := in.node.Run(ctx)
+		if errors.Is(err, errs.ErrLogLost) {
+			in.recordLoss()
+		}
+		return err
 	})
 	err := g.Wait()
 	if failed := in.storage.Err(); failed != nil && errors.Is(err, failed) {
@@ -292,4 +299,12 @@ func (in *instance) run(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(err, in.storage.Close())
+}
+
+// recordLoss marks the log as lost, so that no later start uses it.
+func (in *instance) recordLoss() {
+	err := in.marker.MarkLost()
+	if !errors.Is(err, errs.ErrLogLost) {
+		in.log.Error("recording that the Raft log has lost entries failed; do not start this member on these files again", "err", err)
+	}
 }

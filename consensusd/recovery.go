@@ -75,10 +75,8 @@ func (c *Consensusd) retire(ctx context.Context, in *instance, cause error) erro
 	c.directory.Store(nil)
 	c.current.Store(nil)
 	switch faultOf(cause) {
-	case heal.Removed, heal.Abandoned, heal.SecondCluster, heal.Superseded:
+	case heal.Removed, heal.Lost, heal.Abandoned, heal.SecondCluster, heal.Superseded:
 		return cause
-	case heal.Lost:
-		return errors.Join(cause, in.marker.MarkLost()) // the peers that know of the loss may restart
 	}
 	in.log.Error("reading the Raft log failed; opening it again", "err", cause)
 	if clock.Sleep(ctx, directoryCheckInterval) != nil {

@@ -56,3 +56,37 @@ func TestRepairFindsARolledBackLog(t *testing.T) {
 	c, m := rolledBack(t)
 	repairKeepsTheStore(t, c, m)
 }
+
+// Only the peers can reveal these losses, and they forget a rollback when they restart.
+func TestLossThatPeersRevealOutlastsARestart(t *testing.T) {
+	t.Parallel()
+	for _, loss := range []string{"rolled back", "emptied"} {
+		t.Run(loss, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3)
+			c.awaitVoters(3)
+			m := c.members[(slices.Index(c.members, c.leader())+1)%3]
+			rollBack := m.save()
+			c.replicate("a")
+			c.replicate("b")
+			m.halt()
+			rightLog, rightStore := t.TempDir(), m.store
+			m.must(os.CopyFS(rightLog, os.DirFS(m.cfg.DataDir)))
+			m.empty() // an empty store has no receipt that could reveal the loss
+			if loss == "rolled back" {
+				rollBack()
+			}
+			m.start()
+			c.eventually("the member ends", func() bool { return len(m.ended) > 0 })
+			if err := <-m.ended; !errors.Is(err, errs.ErrLogLost) {
+				t.Fatalf("Run returned %v", err)
+			}
+			m.clear()
+			m.mustNotStart()
+
+			m.cfg.DataDir, m.store = rightLog, rightStore
+			m.start()
+			c.replicate("c")
+		})
+	}
+}

@@ -10,8 +10,9 @@ import (
 // Messages for operators that replace the texts of errs.ErrLogLost and errs.ErrMemberRemoved.
 const (
 	lostLogText = "this member has lost its log and must not vote; keep its data directory, which may hold the only copy of the data. " +
-		"Check that its volume is mounted and that --data-dir is correct. " +
-		"If the log is gone and quartet status shows a quorum of the other members, run quartet member replace. If this was the only member, "
+		"Check that its volume is mounted and that --data-dir is correct; the member starts again once its latest files are back. " +
+		"If they are gone and quartet status shows a quorum of the other members, run quartet member replace. " +
+		`If the others cannot form a quorum, follow "Recover from a lost quorum" in docs/troubleshooting.md. If this was the only member, `
 	adviceOnLostLog = lostLogText + "quartet log repair continues from its store"
 	adviceOnNoLog   = lostLogText + "rename the file " + MarkerFile + " to " + MarkerFile + ".old, start the member once, and then run quartet log repair"
 	adviceOnRemoval = "this member was removed from the cluster and cannot rejoin with this data directory; " +

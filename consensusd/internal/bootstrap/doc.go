@@ -27,8 +27,8 @@
 //  4. If the directory was rolled back, the local store has a receipt for an entry that the log lacks: see
 //     Marker.MarkLost.
 //
-// Package node adds a fifth check: the peers remember which entries the member has acknowledged. Replace moves a
-// lost log aside, and creates the log of the new member.
+// Package node adds a fifth check: the peers remember which entries the member has acknowledged. MarkerFile keeps the
+// finding of any check for later starts. Replace moves a lost log aside, and creates the log of the new member.
 //
 // A log that the cluster has left behind is intact. Its member saves a Verdict, and does not open that log again.
 //

@@ -20,7 +20,7 @@ const (
 	stateNew = "new"
 	// stateFollowed: the store has read from this log, or receives its state by a state transfer.
 	stateFollowed = "followed"
-	// stateLost: the store has received entries that the log lacks. The log was lost or rolled back,
+	// stateLost: the store or a peer knows of entries that the log lacks. The log was lost or rolled back,
 	// together with the member's votes and acknowledged entries.
 	stateLost = "lost"
 )
@@ -55,7 +55,7 @@ func (b *Marker) Unread() bool {
 func (b *Marker) CheckLog(logExists bool) error {
 	switch {
 	case b.state == stateLost:
-		return fmt.Errorf("%s holds a new or rolled-back log, which lacks entries that the member's store has applied: %w", b.dir.Path, advice{errs.ErrLogLost, adviceOnLostLog})
+		return fmt.Errorf("%s holds a new or rolled-back log, as an earlier start has found: %w", b.dir.Path, advice{errs.ErrLogLost, adviceOnLostLog})
 	case b.state != "" && !logExists:
 		return fmt.Errorf("%s holds no log, but its file %s shows that it once did; restore the log if it was moved: %w", b.dir.Path, MarkerFile, advice{errs.ErrLogLost, adviceOnNoLog})
 	}
