@@ -28,7 +28,8 @@ type Config struct {
 	// Seeds are addresses of members' consensusd; one that answers is enough.
 	Seeds []string
 	// Local is the seed of the member that this daemon belongs to, if any. The Directory then
-	// waits for that member and follows only its history.
+	// waits for that member and follows only its history. After the member's start, it knows no
+	// leader until a leader has reached the member.
 	Local string
 	// ClusterID refuses every other cluster; 0 takes that of the first member
 	// that answers.
@@ -348,6 +349,8 @@ func (d *Directory) dial(member uint64, class dial.Class, address func(*consensu
 type event struct {
 	addr   string
 	status *consensuspb.Status
+	// noLog is true if the stream has ended because the consensusd waits for a Raft log.
+	noLog bool
 }
 
 // observe passes the statuses of one consensusd to Run until ctx ends. A consensusd that waits for a log logs its own warning.
@@ -355,13 +358,14 @@ func (d *Directory) observe(ctx context.Context, addr string) {
 	warnAt := time.Now().Add(unreachedAfter)
 	d.repeat(ctx, func(heard func()) {
 		err := d.observeOnce(ctx, addr, heard)
-		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil && !errors.Is(err, errs.ErrNotReady) {
+		noLog := errors.Is(err, errs.ErrNotReady)
+		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil && !noLog {
 			warnAt = time.Now().Add(unreachedEvery)
 			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match; "+
 				"quartet up has no such address without --split, and starts more gateways with --gateways)", "peer", addr, "err", err)
 		}
 		d.log.Debug("the status stream of a member ended; reconnecting", "peer", addr, "err", err)
-		d.report(ctx, event{addr: addr})
+		d.report(ctx, event{addr: addr, noLog: noLog})
 	})
 }
 
@@ -404,7 +408,7 @@ func (d *Directory) observeOnce(ctx context.Context, addr string, heard func()) 
 		silence.Reset(d.config.SilenceMax)
 		heard()
 		if status.MemberId != 0 { // else nothing is new
-			d.report(ctx, event{addr, status})
+			d.report(ctx, event{addr: addr, status: status})
 		}
 		return nil
 	})

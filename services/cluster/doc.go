@@ -13,7 +13,7 @@
 //     one history (history.go) and ignores statuses of other histories. If no member of that history is
 //     reachable and a later epoch has a leader, the Directory switches to that epoch. If the history is
 //     replaced by one that is not a later epoch, or loses an entry on which the daemon depends (rollback.go),
-//     Run returns ErrReplaced.
+//     Run returns ErrReplaced. The daemons of a member that has just started follow only that member's leader (local.go).
 //  3. Check. The Directory receives heartbeats from each member's store. It ejects a store that is silent,
 //     unconfirmed, behind the others or not in the leader's lineage, until that store has caught up (stores.go).
 //  4. Publish. The new View replaces the previous View, and the channel that Changed returned is closed.

@@ -26,6 +26,8 @@ type merge struct {
 	logs map[uint64]uint64
 	// led is set once a member of the followed history has reported a leader.
 	led bool
+	// starting is set until the start of the local member has ended (local.go).
+	starting bool
 	// seedsTimedOut is set when choose must no longer wait for seeds that do not answer.
 	seedsTimedOut bool
 	// absentTicks counts the ticks since a member of the followed history was reachable.
@@ -45,7 +47,8 @@ type observed struct {
 	tried bool
 	// other is the current status of an address that is not in the followed history, or nil.
 	other *consensuspb.Status
-	// refused is the current status if it names a leader that lacks a dependency, or nil. The member then counts as unreachable.
+	// refused is the current status if it names a leader that lacks a dependency or bypasses the local member, or nil.
+	// The member then counts as unreachable.
 	refused *consensuspb.Status
 	// usurped is set if the address has belonged to the followed history, and now belongs to an established other one.
 	usurped bool
@@ -55,7 +58,7 @@ type observed struct {
 
 func newMerge(c Config) *merge {
 	return &merge{
-		clusterID: c.ClusterID, configured: c.ClusterID != 0, seeds: c.Seeds, local: c.Local,
+		clusterID: c.ClusterID, configured: c.ClusterID != 0, seeds: c.Seeds, local: c.Local, starting: c.Local != "",
 		at: make(map[string]*observed), logs: make(map[uint64]uint64),
 	}
 }
@@ -69,7 +72,7 @@ func (m *merge) observeSeeds(observe func(addr string) context.CancelFunc) {
 	}
 }
 
-// on takes one event in. It returns the reason if it refuses the event's status.
+// on records an event. It returns an error if the event's status belongs to another cluster or history.
 func (m *merge) on(e event) error {
 	o := m.at[e.addr]
 	if o == nil {
@@ -80,6 +83,9 @@ func (m *merge) on(e event) error {
 		m.accept(o, s)
 	}
 	m.choose()
+	if m.starting && e.addr == m.local {
+		m.onStarting(e)
+	}
 	if o.other == nil {
 		return nil
 	}
@@ -91,11 +97,12 @@ func (m *merge) on(e event) error {
 	return m.foreign(o.other)
 }
 
-// accept takes a status of the followed history. A term counts only once it has a leader, because a candidate can lose
-// its term in a crash. The term of an unconfirmed member does not count, because the cluster may have been rolled back.
+// accept takes a status of the followed history, unless it names a leader that the daemon must not follow. A term counts
+// only once it has a leader, because a candidate can lose its term in a crash. The term of an unconfirmed member does not
+// count, because the cluster may have been rolled back.
 func (m *merge) accept(o *observed, s *consensuspb.Status) {
 	o.other, m.absentTicks = nil, 0
-	if m.lacksDependency(s) {
+	if m.lacksDependency(s) || (o != m.at[m.local] && m.bypassesLocal(s)) {
 		o.refused = s
 		return
 	}

@@ -46,7 +46,8 @@ func (m *merge) dependOn(at logid.ID) {
 
 // currentLog describes the cluster's log up to the first entry of its latest leader. Every store precedes that entry or
 // descends from it, unless the store has abandoned entries. Until a leader has committed an entry, the log of an elected
-// leader counts, because the cluster may wait for a state transfer.
+// leader counts, because the cluster may wait for a state transfer. Before a starting member knows a leader, its own
+// committed entries count.
 func (m *merge) currentLog() logid.Lineage {
 	var elected *consensuspb.Status
 	for _, o := range m.at {
@@ -56,6 +57,9 @@ func (m *merge) currentLog() logid.Lineage {
 	}
 	if elected != nil {
 		return logid.LineageFromProto(elected.Lineage).Begun()
+	}
+	if own := m.at[m.local]; m.starting && !m.led && own != nil && own.reachable {
+		return logid.LineageFromProto(own.status.Lineage).UpTo(logid.Index(own.status.Commit))
 	}
 	return m.begun
 }
@@ -80,6 +84,7 @@ func leadersLog(s *consensuspb.Status) logid.Lineage {
 }
 
 // suspects returns the statuses, by address, that name a leader which lacks a dependency or precedes a known term.
+// It omits the other members while the local member decides.
 func (m *merge) suspects() map[string]*consensuspb.Status {
 	known := m.term
 	for _, at := range m.dependencies {
@@ -88,6 +93,7 @@ func (m *merge) suspects() map[string]*consensuspb.Status {
 	found := map[string]*consensuspb.Status{}
 	for addr, o := range m.at {
 		switch s := o.status; {
+		case addr != m.local && m.localDecides():
 		case o.refused != nil:
 			found[addr] = o.refused
 		case o.reachable && s.Leader != 0 && (logid.Term(s.Term) < known || m.lacksDependency(s)):

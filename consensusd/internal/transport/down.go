@@ -1,5 +1,15 @@
 package transport
 
+import (
+	"strings"
+	"time"
+
+	"github.com/quartet-kv/quartet/services/keytext"
+)
+
+// inboundWaitMax is how long after a handshake a peer may take to open its own stream before a warning is logged.
+const inboundWaitMax = 5 * time.Second
+
 // A peer is down if a new connection to it has failed and all its streams to this member have ended. The second
 // condition also ensures that no further message of the peer's process can arrive.
 
@@ -25,5 +35,14 @@ func (t *Transport) openInbound(from uint64) (closed func()) {
 		if p.inbound.Add(-1) == 0 && p.refused.Load() {
 			t.receiver.Down(p.id)
 		}
+	}
+}
+
+// warnUnlessInbound reports a peer that has no stream to this member. Each stream carries messages in one direction only.
+func (t *Transport) warnUnlessInbound(p *peer) {
+	if p.inbound.Load() == 0 {
+		urls := strings.Join(t.self.Load().GetPeerUrls(), ",")
+		t.log.Warn("this member reaches a peer, but the peer has not connected to it, so the two cannot form a quorum; "+
+			"check that the peer can dial this member's peer URL", "peer", p.describe(), "local-peer-urls", keytext.HidePasswords(urls))
 	}
 }

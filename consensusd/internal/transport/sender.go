@@ -155,7 +155,7 @@ func (s *sender) stream(ctx context.Context) (greeted bool, err error) {
 	return greeted, err
 }
 
-// transfer greets, and sends what comes until the stream breaks.
+// transfer sends the handshake, and then the queued messages until the stream breaks.
 func (s *sender) transfer(ctx context.Context, stream peerpb.Peer_SendClient) (greeted bool, err error) {
 	if err := stream.Send(s.message(nil, s.greeting())); err != nil {
 		return false, err
@@ -168,6 +168,7 @@ func (s *sender) transfer(ctx context.Context, stream peerpb.Peer_SendClient) (g
 		active := s.transport.metrics.Active.WithLabelValues(strconv.FormatUint(s.transport.id.Member, 16), s.peer.describe())
 		active.Inc()
 		defer active.Dec()
+		defer time.AfterFunc(inboundWaitMax, func() { s.transport.warnUnlessInbound(s.peer) }).Stop()
 	}
 	var buf []*raftpb.Message
 	for {
