@@ -9,8 +9,8 @@
 // A run has several rounds. In each round, up to three nemeses inject the faults that must do no harm (nemesis.go,
 // pause.go, hang.go), at random times or during short steps of the daemons (moments.go). At the same time an operator
 // changes the members and gateways (operator.go), destroys the data of one member (damage.go), disables a minority
-// (outage.go), makes a mistake (mistakes.go) or causes a loss of acknowledged writes (rollback.go, disaster.go,
-// restore.go). These checks apply:
+// (outage.go), makes a mistake (mistakes.go, restart.go) or causes a loss of acknowledged writes (rollback.go,
+// disaster.go, restore.go). These checks apply:
 //
 //   - No endpoint serves an empty store or an earlier revision, or lacks a write that was acknowledged after a loss (canary.go).
 //   - No compact member is ready without a vote or a store (monitor.go).

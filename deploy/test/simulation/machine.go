@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/quartet-kv/quartet/services/errs"
 )
 
 const (
@@ -33,6 +35,8 @@ type machine struct {
 	disabled atomic.Bool
 	// mayRefuse is true while the member has a directory that does not belong to it (mistakes.go).
 	mayRefuse atomic.Bool
+	// exposed is set when a process with a working disk has ended because its log has lost entries (restart.go).
+	exposed atomic.Bool
 	// miswired, if not nil, is the member that a separate store takes for its local one (mistakes.go).
 	miswired atomic.Pointer[machine]
 	// id is the member ID in the present log, or nil. led is the last term that the member has led with that log.
@@ -97,6 +101,9 @@ func (m *machine) run(p *process) {
 		p.log.Warn("the process has ended", "err", err)
 		if !p.mayEndWith(err) {
 			m.world.fail("%s has ended: %v", m, err)
+		}
+		if errors.Is(err, errs.ErrLogLost) && !p.changeFailed.Load() && !p.sawFullDisk.Load() {
+			m.exposed.Store(true)
 		}
 		m.killProcess(p) // the next process needs the locks that this one has left
 	}

@@ -21,9 +21,12 @@ import (
 // mistakeLasts is the time after which the operator corrects a mistake, unless the member has become ready.
 const mistakeLasts = 15 * time.Second
 
-// mistakes returns the actions of this file.
+// mistakes returns the actions of this file and of restart.go.
 func (o *operator) mistakes() []func() {
-	return []func(){o.joinRestored, o.restoreOne, o.swapStores, o.miswireStore, o.startCopy, o.outgrowLogDisks, o.outliveLineage}
+	return []func(){
+		o.joinRestored, o.restoreOne, o.swapStores, o.miswireStore, o.startCopy, o.outgrowLogDisks, o.outliveLineage,
+		o.restartExposed, o.closePeerPort,
+	}
 }
 
 // begin counts a mistake, adds it to the schedule, and gives it time.
