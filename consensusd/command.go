@@ -10,9 +10,11 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
+	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/socket"
 )
 
@@ -82,15 +84,19 @@ func (s standalone) Run(ctx context.Context) error {
 	return err
 }
 
-// readyPause is the pause between two checks of Ready.
-const readyPause = 50 * time.Millisecond
+const (
+	// readyPause is the pause between two checks of Ready.
+	readyPause = 50 * time.Millisecond
+	// storeStatusMax limits a request for the status of the local store.
+	storeStatusMax = 5 * time.Second
+)
 
 // Ready returns when the member votes or was added as a learner, and fails only when ctx ends. With SelfHeal, a leader must
 // have accepted the log, because the member may still replace itself before that.
 //
-// The start timeout is extended only after the local store has connected. A store whose unit waits for this daemon would
-// otherwise never start, and the promotion needs the store.
+// The promotion waits for the local store, so each step of that store extends the start timeout.
 func (s standalone) Ready(ctx context.Context) error {
+	var progress string
 	for {
 		in := s.current.Load()
 		if in != nil {
@@ -99,7 +105,8 @@ func (s standalone) Ready(ctx context.Context) error {
 			if !pending && (!s.cfg.SelfHeal || !st.Unconfirmed) {
 				return nil
 			}
-			if st.Leader != 0 && in.metStore.Load() {
+			if now := s.storeProgress(ctx); now != "" && now != progress {
+				progress = now
 				daemon.ExtendStart(ctx)
 			}
 		}
@@ -108,4 +115,23 @@ func (s standalone) Ready(ctx context.Context) error {
 			return err
 		}
 	}
+}
+
+// storeProgress returns a text that changes whenever the local store advances, or "" if the store does not respond.
+func (s standalone) storeProgress(ctx context.Context) string {
+	addr := s.cfg.self().StoreAddress
+	if addr == "" {
+		return ""
+	}
+	conn, err := s.deps.Dialer.Dial(addr, dial.Control)
+	if err != nil {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeStatusMax)
+	defer cancel()
+	st, err := storepb.NewStoreClient(conn).GetStatus(ctx, &storepb.GetStatusRequest{WithoutDiskBytes: true})
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprint(st.Applied.GetIndex(), st.Transfer, st.Activity)
 }

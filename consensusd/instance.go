@@ -47,8 +47,6 @@ type instance struct {
 	// connect closes connected, after which the instance exchanges Raft messages.
 	connect   func()
 	connected chan struct{}
-	// metStore is true once the local store has connected.
-	metStore atomic.Bool
 	// wasMember is that of the Consensusd.
 	wasMember *atomic.Bool
 	// process, verdict and peers are those of the Consensusd.
@@ -198,7 +196,6 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 // lost entries, meet records that permanently and stops the instance. Otherwise the instance may connect. A store
 // that has followed an abandoned log is rejected, because a rollback can repeat both the index and the term of an entry.
 func (in *instance) meet(start *consensuspb.DeliverStart) error {
-	in.metStore.Store(true)
 	id, store := in.storage.ID, logid.FromProto(start.After)
 	if v := in.verdict.Load(); v.Fed(start) && v.Member != id.Member {
 		in.connect()

@@ -52,8 +52,8 @@ func (n *Notifier) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, notifierKey{}, n)
 }
 
-// ExtendStart asks the service manager not to kill the process for a slow start. A daemon calls it repeatedly while it
-// waits for its member. It does nothing after Ready, or if ctx has no Notifier.
+// ExtendStart asks the service manager not to kill the process for a slow start. A daemon calls it whenever its
+// start has made progress. It does nothing after Ready, or if ctx has no Notifier.
 func ExtendStart(ctx context.Context) {
 	n, ok := ctx.Value(notifierKey{}).(*Notifier)
 	if ok && n.claimExtension() {

@@ -35,6 +35,10 @@ const (
 	checkMax = 2 * time.Second
 	// valueBytes is the size of the value that a new member must copy. A held link stops before it has carried that much.
 	valueBytes = 1 << 20
+	// transferValues is a number of values for which a new member needs a state transfer of many steps.
+	transferValues = 24
+	// extensionPause is longer than the time between two extensions of a start.
+	extensionPause = 7 * time.Second
 )
 
 // links forwards the members' peer traffic. A hold stalls the copy of the data, but lets heartbeats and statuses pass.
@@ -42,6 +46,7 @@ type links struct {
 	t       *testing.T
 	held    atomic.Bool
 	stalled atomic.Int64 // counts the connections that a hold has stopped
+	steps   atomic.Int64 // each increment lets a held connection carry half a value
 }
 
 // to returns an address that leads to target.
@@ -77,7 +82,7 @@ func (l *links) forward(to, from net.Conn) {
 		if l.held.Load() {
 			l.stalled.Add(1)
 		}
-		for l.held.Load() && l.t.Context().Err() == nil {
+		for step := l.steps.Load(); l.held.Load() && l.steps.Load() == step && l.t.Context().Err() == nil; {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}
@@ -108,13 +113,38 @@ func newGrowing(t *testing.T, command ...string) *growing {
 	first := c.plan("new")
 	c.start(first)
 	first.expect("READY=1")
-	value := make([]byte, valueBytes)
-	_, _ = rand.Read(value) // it never fails; random bytes defeat compression
-	c.retry("a write", first, func(ctx context.Context, client *clientv3.Client) error {
-		_, err := client.Put(ctx, "value", string(value))
-		return err
-	})
+	c.write(1)
 	return c
+}
+
+// write adds values that a new member must copy.
+func (c *growing) write(values int) {
+	value := make([]byte, valueBytes)
+	for range values {
+		_, _ = rand.Read(value) // it never fails; random bytes defeat compression
+		c.retry("a write", c.members[0], func(ctx context.Context, client *clientv3.Client) error {
+			_, err := client.Put(ctx, rand.Text(), string(value))
+			return err
+		})
+	}
+}
+
+// expectExtensionsDuringProgress advances a held copy until the server extends its start timeout. It then holds the copy
+// again, and waits until the extensions have ended.
+func (c *growing) expectExtensionsDuringProgress(s *server) {
+	c.t.Helper()
+	extends := func(within time.Duration) bool {
+		message, err := s.next(time.Now().Add(within))
+		if err == nil && !strings.HasPrefix(message, extension) {
+			c.t.Fatalf("got %q during the copy", message)
+		}
+		return err == nil
+	}
+	eventually(c.t, "an extension", func() bool {
+		c.links.steps.Add(1)
+		return extends(time.Second)
+	})
+	eventually(c.t, "the end of the extensions", func() bool { return !extends(extensionPause) })
 }
 
 // plan chooses the addresses and flags of another member.
@@ -372,6 +402,7 @@ func TestNewVoterWithAuthWaitsForItsVote(t *testing.T) {
 	tier.Slow.Require(t)
 	t.Parallel()
 	c := newGrowing(t, program, "member", "--bcrypt-cost=4")
+	c.write(transferValues)
 	m := c.add(false)
 	c.retry("auth", c.members[0], func(ctx context.Context, client *clientv3.Client) error {
 		_, _ = client.UserAdd(ctx, "root", "secret") // AuthEnable fails without the user
@@ -380,7 +411,7 @@ func TestNewVoterWithAuthWaitsForItsVote(t *testing.T) {
 		return err
 	})
 	c.startHeld(m)
-	m.expect(extension)
+	c.expectExtensionsDuringProgress(m.server)
 	c.await("copying", m, []string{"/livez", "/readyz", "gRPC health"}, []string{"yes", "no", "no"})
 	login := clientv3.Config{Endpoints: []string{m.endpoint}, Username: "root", Password: "secret", DialTimeout: checkMax, Logger: zap.NewNop()}
 	client, err := clientv3.New(login)
@@ -415,8 +446,9 @@ func TestHealingMemberServesButIsNotReady(t *testing.T) {
 	}
 	m.kill()
 	must(t, os.RemoveAll(filepath.Join(c.dir, m.name)))
+	c.write(transferValues)
 	c.startHeld(m)
-	m.expect(extension)
+	c.expectExtensionsDuringProgress(m.server)
 	c.await("healing", m, []string{"READY=1 sent", "endpoint health", "/readyz"}, []string{"no", "yes", "no"})
 	c.links.held.Store(false)
 	m.expect("READY=1")
@@ -426,6 +458,7 @@ func TestSeparateDaemonsOfANewVoterWaitForItsVote(t *testing.T) {
 	tier.Slow.Require(t)
 	t.Parallel()
 	c := newGrowing(t, program, "member")
+	c.write(transferValues)
 	port := freePorts(t, 5)
 	listen := ports.Loopback(port)
 	store := ports.Loopback(port + 1)
@@ -440,10 +473,10 @@ func TestSeparateDaemonsOfANewVoterWaitForItsVote(t *testing.T) {
 	consensusd := start(t, c.dir, program, "consensusd", "--listen="+listen, "--name=m1", "--data-dir=consensus", "--join",
 		"--member=name=m0,peer="+seed, "--member=name=m1,peer="+peerURL+",store="+store+",lease="+lease)
 	start(t, c.dir, program, "stored", "--listen="+store, "--data-dir=store", "--member-consensus="+listen).expect("READY=1")
-	consensusd.expect(extension)
+	c.expectExtensionsDuringProgress(consensusd)
 	start(t, c.dir, program, "gatewayd", "--client-listen="+ports.Loopback(port+3), "--consensus="+seed).expect("READY=1")
 	bound := start(t, c.dir, program, "gatewayd", "--client-listen="+ports.Loopback(port+4), "--consensus="+seed, "--member=m1")
-	bound.expect(extension)
+	c.expectExtensionsDuringProgress(bound)
 	c.links.held.Store(false)
 	consensusd.expect("READY=1")
 	bound.expect("READY=1")

@@ -88,12 +88,12 @@ func (s *server) next(deadline time.Time) (string, error) {
 	return string(message[:max(n, 0)]), err
 }
 
-// expect fails unless the next notification is state. It skips extensions, unless state is extension.
+// expect fails unless the next notification is state. It skips extensions.
 func (s *server) expect(state string) {
 	s.t.Helper()
 	for deadline := time.Now().Add(patience); ; {
 		got, err := s.next(deadline)
-		if got == state || (state == extension && strings.HasPrefix(got, extension)) {
+		if got == state {
 			return
 		}
 		if !strings.HasPrefix(got, extension) {

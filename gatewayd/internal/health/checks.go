@@ -14,9 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -49,26 +47,6 @@ func (h *Checks) Read(ctx context.Context, serializable bool) (at logid.ID, err 
 		return at, ctx.Err()
 	}
 	return at, err
-}
-
-// AwaitReady returns when a linearizable read succeeds and the configured member has caught up, or with the last error when
-// ctx ends. While only the member is missing, it extends the start timeout, because a copy of the data can take hours.
-func (h *Checks) AwaitReady(ctx context.Context, retry time.Duration) error {
-	for {
-		at, err := h.Read(ctx, false)
-		if err != nil {
-			err = fmt.Errorf("no linearizable read has succeeded yet: %w", err)
-		} else {
-			err = h.CaughtUp(ctx, at)
-			if err == nil {
-				return nil
-			}
-			daemon.ExtendStart(ctx)
-		}
-		if clock.Sleep(ctx, retry) != nil {
-			return err
-		}
-	}
 }
 
 // AwaitFirstVote waits while the configured member is a new voter that does not vote yet, and runs standBy during that time.

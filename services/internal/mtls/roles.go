@@ -49,7 +49,7 @@ var callers = map[string][]string{
 	"quartet.store.v1.Store":                   {RoleGatewayd},
 	"quartet.store.v1.Store/Outcomes":          {RoleGatewayd, RoleLeased, RoleStored},
 	"quartet.store.v1.Store/Observe":           {RoleGatewayd, RoleLeased, RoleStored},
-	"quartet.store.v1.Store/GetStatus":         {RoleGatewayd, RoleLeased, RoleStored},
+	"quartet.store.v1.Store/GetStatus":         {RoleGatewayd, RoleLeased, RoleStored, RoleConsensusd},
 	"quartet.store.v1.Store/Leases":            {RoleLeased},
 	"quartet.store.v1.Store/Hash":              {RoleGatewayd, RoleStored},
 	"quartet.store.v1.Store/Export":            {RoleStored},
