@@ -4,17 +4,16 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/commands"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -94,43 +93,20 @@ func listLogged(out io.Writer, dir string, after uint64) {
 	}
 }
 
+// listBatch prints one line for each change that the commands of a log entry may make.
 func listBatch(out io.Writer, payload []byte) error {
 	var batch logpb.Batch
 	if err := proto.Unmarshal(payload, &batch); err != nil {
 		return err
 	}
 	for _, c := range batch.Commands {
-		put, del, txn := &etcdserverpb.PutRequest{}, &etcdserverpb.DeleteRangeRequest{}, &etcdserverpb.TxnRequest{}
-		var err error
-		switch c.Kind {
-		case logpb.Command_PUT:
-			err = proto.Unmarshal(c.Body, put)
-		case logpb.Command_DELETE_RANGE:
-			err = proto.Unmarshal(c.Body, del)
-		case logpb.Command_TXN, logpb.Command_COMPACTOR_TXN, logpb.Command_TXN_V2:
-			err = proto.Unmarshal(c.Body, txn)
-		case logpb.Command_AUTH:
-			fmt.Fprintln(out, "logged change of users, roles or authentication")
-		}
+		lines, err := commands.Describe(c.Kind, c.Body)
 		if err != nil {
 			return err
 		}
-		listWrites(out, put, del, txn)
+		for _, line := range lines {
+			fmt.Fprintln(out, "logged", line)
+		}
 	}
 	return nil
-}
-
-// listWrites names the keys that the requests may change. Each request may be nil or empty.
-func listWrites(out io.Writer, put *etcdserverpb.PutRequest, del *etcdserverpb.DeleteRangeRequest, txn *etcdserverpb.TxnRequest) {
-	switch {
-	case len(put.GetKey()) > 0:
-		fmt.Fprintf(out, "logged put %q\n", put.Key)
-	case len(del.GetRangeEnd()) > 0:
-		fmt.Fprintf(out, "logged delete %q to %q\n", del.Key, del.RangeEnd)
-	case len(del.GetKey()) > 0:
-		fmt.Fprintf(out, "logged delete %q\n", del.Key)
-	}
-	for _, op := range slices.Concat(txn.GetSuccess(), txn.GetFailure()) {
-		listWrites(out, op.GetRequestPut(), op.GetRequestDeleteRange(), op.GetRequestTxn())
-	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/commands"
 )
 
 // proposeStream is the sending side of a Propose stream.
@@ -74,7 +74,9 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		}
 		size += cost(c)
 		b.Commands = append(b.Commands, c)
-		b.Needs = max(b.Needs, protocolOf(c.Kind))
+		if protocol := commands.Protocol(c.Kind); protocol > 1 { // Needs stays 0 if every store knows the kind
+			b.Needs = max(b.Needs, protocol)
+		}
 	}
 	if len(b.Commands) == 0 {
 		return nil
@@ -85,22 +87,6 @@ func (w *window) fillLocked(b *logpb.Batch) *logpb.Batch {
 		bytesAhead: bytesAhead, bytesInflight: w.mu.inflightBytes,
 	})
 	return b
-}
-
-// protocolOf returns the protocol version that a store needs for a kind of command, or 0 if every store knows the kind.
-func protocolOf(kind logpb.Command_Kind) uint32 {
-	switch kind {
-	case logpb.Command_COMPACTOR_TXN:
-		return version.CompactorTxn
-	case logpb.Command_TXN_V2, logpb.Command_LEASE_EXPIRE_V2:
-		return version.CommandsV2
-	case logpb.Command_TOKEN_KEY:
-		return version.TokenKey
-	case logpb.Command_TOKEN_KEY_REPLACE:
-		return version.TokenKeyReplace
-	default:
-		return 0
-	}
 }
 
 // holdsBackLocked reports whether the next payload must wait for an outcome, for more commands, or for a

@@ -13,43 +13,29 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/commands"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
 // applyQuota runs while a store reports that its quota is nearly used up. It delays puts and transactions, and then
 // refuses a command that adds data if the quota is exceeded.
 func (p *Proposals) applyQuota(ctx context.Context, delay, limit time.Duration, kind logpb.Command_Kind, body []byte) error {
-	if kind == logpb.Command_PUT || isTxn(kind) {
+	delayed, limited := commands.Quota(kind, body)
+	if delayed {
 		err := clock.Sleep(ctx, delay)
 		if err != nil {
 			return err
 		}
 	}
-	if !addsData(kind, body) {
+	if !limited {
 		return nil
 	}
 	if limit > 0 {
-		limited, cancel := context.WithTimeout(ctx, limit)
+		bounded, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		ctx = limited
+		ctx = bounded
 	}
 	return p.checkQuota(ctx)
-}
-
-// isTxn reports whether a command is a transaction to which the quota applies.
-func isTxn(kind logpb.Command_Kind) bool {
-	return kind == logpb.Command_TXN || kind == logpb.Command_TXN_V2
-}
-
-// addsData reports whether etcd checks a command against its quota.
-func addsData(kind logpb.Command_Kind, body []byte) bool {
-	if !isTxn(kind) {
-		return kind == logpb.Command_PUT || kind == logpb.Command_LEASE_GRANT
-	}
-	var txn etcdserverpb.TxnRequest
-	err := proto.Unmarshal(body, &txn)
-	return err == nil && kv.MayPut(&txn)
 }
 
 // checkQuota fails with etcd's error if a store's data exceeds its quota. As in etcd, the refusal raises the NOSPACE alarm.

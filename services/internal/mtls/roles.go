@@ -15,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/commands"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/version"
 )
@@ -146,9 +147,7 @@ func (a alarms) RecvMsg(m any) error {
 			return a.refusal
 		}
 		for _, c := range b.Commands {
-			switch c.Kind {
-			case logpb.Command_ALARM, logpb.Command_SESSION_OPEN, logpb.Command_SESSION_CLOSE, logpb.Command_KIND_UNSPECIFIED:
-			default:
+			if !commands.StoreMayPropose(c.Kind) {
 				return a.refusal
 			}
 		}

@@ -20,10 +20,9 @@ func TestIncompleteRowIsUnknown(t *testing.T) {
 	complete := *put
 	defer func() { *put = complete }()
 	for field, remove := range map[string]func(){
-		"protocol": func() { put.protocol = 0 },
-		"permit":   func() { put.permit = nil },
-		"apply":    func() { put.apply = nil },
-		"preview":  func() { put.preview = nil },
+		"permit":  func() { put.permit = nil },
+		"apply":   func() { put.apply = nil },
+		"preview": func() { put.preview = nil },
 	} {
 		*put = complete
 		remove()
