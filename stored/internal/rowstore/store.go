@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/maphash"
+	"os"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -138,10 +139,12 @@ type Store struct {
 
 var _ engine.Reader = (*Store)(nil)
 
-// Exists reports whether dir has data format 2 or later.
+// Exists reports whether dir has data format 2 or later. It is also true if dir cannot be read, so that callers do not
+// treat an intact store as removed or as one of format 1.
 func Exists(disk vfs.FS, dir string) bool {
 	for _, name := range []string{segmentsDir, indexDir, blocksName} {
-		if _, err := disk.Stat(disk.PathJoin(dir, name)); err == nil {
+		_, err := disk.Stat(disk.PathJoin(dir, name))
+		if err == nil || errors.Is(err, os.ErrPermission) || errors.Is(err, syscall.EIO) {
 			return true
 		}
 	}
