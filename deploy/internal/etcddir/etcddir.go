@@ -6,6 +6,7 @@
 package etcddir
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,6 +14,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -30,8 +32,17 @@ type Config struct {
 	ElectionTimeout time.Duration
 }
 
-// HasWAL reports whether etcd would take the directory for that of an existing member.
-func (c Config) HasWAL() bool { return wal.Exist(c.WALDir) }
+// HasWAL reports whether the directory may be that of an existing etcd member. An unreadable member/wal counts as a
+// WAL. An unreadable --wal-dir does not, because Quartet keeps its own log there too.
+func (c Config) HasWAL() bool {
+	_, err := os.ReadDir(c.WALDir)
+	return wal.Exist(c.WALDir) || IsUnreadable(err) && c.WALDir == datadir.ToWALDir(c.DataDir)
+}
+
+// IsUnreadable reports whether an error leaves the content of a file unknown. A missing or corrupt file has other errors.
+func IsUnreadable(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EIO)
+}
 
 // MemberDir is the directory of etcd's files.
 func (c Config) MemberDir() string { return datadir.ToMemberDir(c.DataDir) }
@@ -116,8 +127,8 @@ type Fingerprint struct {
 	DatabaseModified, WALModified, DirModified int64
 }
 
-// ReadFingerprint returns the zero Fingerprint if there is no database. It returns ErrInUse while etcd runs. The times
-// are in Unix nanoseconds, and 0 for a missing file.
+// ReadFingerprint returns the zero Fingerprint if there is no database, and ErrInUse while etcd runs. The times are in
+// Unix nanoseconds, and 0 for a missing file. If a file is unreadable, the error comes with the fields that are known.
 func ReadFingerprint(c Config) (f Fingerprint, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer recoverCorruption(&err)
@@ -125,12 +136,12 @@ func ReadFingerprint(c Config) (f Fingerprint, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
 	}
-	if err != nil {
+	if err != nil && !IsUnreadable(err) {
 		return f, err
 	}
 	modified := func(dir, pattern string) int64 {
 		nanos, statErr := firstModified(dir, pattern)
-		err = errors.Join(err, statErr)
+		err = cmp.Or(err, statErr)
 		return nanos
 	}
 	snap := datadir.ToSnapDir(c.DataDir)

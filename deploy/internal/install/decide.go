@@ -23,7 +23,7 @@ type State struct {
 
 	Record    Record
 	RecordErr error
-	// Etcd describes etcd's database, unless EtcdErr is set. WAL reports etcd's write-ahead log.
+	// Etcd describes etcd's files, and is incomplete if EtcdErr is set. WAL reports etcd's write-ahead log.
 	Etcd    etcddir.Fingerprint
 	EtcdErr error
 	WAL     bool
@@ -59,6 +59,10 @@ func Decide(s State, c Config) (Action, error) {
 		return "", s.RecordErr
 	case errors.Is(s.EtcdErr, etcddir.ErrInUse):
 		return "", fmt.Errorf("%s: %w", dir, s.EtcdErr)
+	case etcddir.IsUnreadable(s.EtcdErr) && s.mayNeedImport(c):
+		return "", fmt.Errorf("etcd's files cannot be read, and may hold a restore or other data that this member lacks: %w. "+
+			"To use them, change their owner to the user who runs the member; a restore then replaces the member's data and all later writes. "+
+			"To start without them, move %s away", s.EtcdErr, c.Etcd.MemberDir())
 	case s.LogDisk != nil && !s.Restored:
 		return "", s.LogDisk
 	case s.Used && !r.pending():
@@ -91,6 +95,16 @@ func decideRestart(s State, c Config) (Action, error) {
 	return "", fmt.Errorf("etcd or one of its tools has changed %s since Quartet last ran, so each may hold writes that the other lacks. "+
 		"To keep Quartet's data, move that directory away. To import etcd's data, move %s and %s away on every member",
 		c.Etcd.MemberDir(), c.path(LogDir), c.path(StoreDir))
+}
+
+// mayNeedImport reports whether a start might import etcd's files if they were readable. A member that ignored such
+// files would accept writes, and lose them in the import at a later start.
+func (s State) mayNeedImport(c Config) bool {
+	if s.Record.Record == nil {
+		return !s.Used // see decideRestart
+	}
+	hasOtherData := s.Used || s.WAL && c.SelfHeal
+	return !hasOtherData || s.Record.pending() || !s.Record.matchesTimes(s.Etcd)
 }
 
 // mayBeOutdated reports whether the member may have served clients since etcd's files were last written.

@@ -5,8 +5,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/fstest"
+	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
@@ -66,6 +68,47 @@ func TestDecide(t *testing.T) {
 		got, err := Decide(c.state, c.config)
 		if got != c.want || (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s: got %q, %v; want %q, %q", name, got, err, c.want, c.refusal)
+		}
+	}
+}
+
+func TestDecideWithUnreadableFiles(t *testing.T) {
+	type files = etcddir.Fingerprint
+	const at = int64(5500 * time.Millisecond)
+	var (
+		done     = &importpb.Ballot{Result: &importpb.Result{}}
+		imported = Record{Record: &importpb.Record{Transaction: 7, DatabaseModified: at, WalModified: at, DirModified: at, Ballot: done}}
+		pending  = Record{Record: &importpb.Record{Transaction: 7, DirModified: at, Ballot: &importpb.Ballot{}}}
+		of040    = Record{Record: &importpb.Record{Transaction: 7, Ballot: done}, changed: at}
+		noEtcd   = Record{Record: &importpb.Record{}, changed: at}
+		same     = files{DirModified: at}
+	)
+	for name, c := range map[string]struct {
+		state        State
+		heal, starts bool
+	}{
+		"imported":              {state: State{Used: true, Record: imported, Etcd: same}, starts: true},
+		"copied by tar":         {state: State{Used: true, Record: imported, Etcd: files{DirModified: int64(5 * time.Second)}}, starts: true},
+		"later directory":       {state: State{Used: true, Record: imported, Etcd: files{DirModified: at + 1}}},
+		"earlier directory":     {state: State{Used: true, Record: imported, Etcd: files{DirModified: at - 1}}},
+		"other database":        {state: State{Used: true, Record: imported, Etcd: files{DirModified: at, DatabaseModified: at + 1}}},
+		"other WAL":             {state: State{Used: true, Record: imported, Etcd: files{DirModified: at, WALModified: at + 1}}},
+		"no visible time":       {state: State{Used: true, Record: imported}},
+		"import begun":          {state: State{Used: true, WAL: true, Record: pending, Etcd: same}},
+		"imported by 0.4.0":     {state: State{Used: true, Record: of040, Etcd: files{DirModified: at - 1}}, starts: true},
+		"restored after 0.4.0":  {state: State{Used: true, Record: of040, Etcd: files{DirModified: at + 1}}},
+		"never imported":        {state: State{Used: true, Record: noEtcd, Etcd: files{DirModified: at - 1}}},
+		"0.1.0 beside etcd":     {state: State{Used: true, Etcd: same}, starts: true},
+		"new member":            {state: State{WAL: true, Etcd: same}, heal: true},
+		"wiped":                 {state: State{WAL: true, Record: imported, Etcd: same}},
+		"wiped, healing":        {state: State{WAL: true, Record: imported, Etcd: same}, heal: true, starts: true},
+		"wiped, healing no WAL": {state: State{Record: imported, Etcd: same}, heal: true},
+	} {
+		for _, c.state.EtcdErr = range []error{syscall.EACCES, syscall.EIO} {
+			got, err := Decide(c.state, Config{SelfHeal: c.heal})
+			if c.starts && got != Open || !c.starts && !errors.Is(err, c.state.EtcdErr) {
+				t.Errorf("%s, %v: got %q, %v", name, c.state.EtcdErr, got, err)
+			}
 		}
 	}
 }

@@ -61,6 +61,9 @@ func Inspect(c Config) (s State, err error) {
 	if s.Used && s.EtcdErr == nil && r.Record != nil && (r.Transaction == 0 || r.rewritten(s.Etcd)) {
 		source, err := etcddir.Read(c.Etcd)
 		s.Restored = err == nil && source.Restored
+		if etcddir.IsUnreadable(err) {
+			s.EtcdErr = err
+		}
 	}
 	return s, nil
 }

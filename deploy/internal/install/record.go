@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
@@ -25,27 +26,30 @@ type Record struct {
 	// copied reports that the file has lost its modification time, as it does in a plain copy of the
 	// directory. The modification times in the fingerprint then say nothing.
 	copied bool
+	// changed is the file's status change time in Unix nanoseconds. The record was written no later than that.
+	changed int64
 }
 
-// ReadRecord reads the record of a data directory.
+// ReadRecord reads the record of a data directory. A missing file is no error.
 func ReadRecord(dir string) (Record, error) {
 	path := filepath.Join(dir, RecordName)
-	info, err := os.Stat(path)
+	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Record{}, nil
 	}
 	if err != nil {
 		return Record{}, err
 	}
-	raw, err := os.ReadFile(path)
+	var stat unix.Stat_t
+	err = unix.Stat(path, &stat)
 	if err != nil {
-		return Record{}, err
+		return Record{}, fmt.Errorf("stat %s: %w", path, err)
 	}
-	r := Record{Record: &importpb.Record{}}
+	r := Record{Record: &importpb.Record{}, changed: stat.Ctim.Nano()}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(raw, r.Record); err != nil {
 		return Record{}, fmt.Errorf("%s is corrupt: %w", path, err)
 	}
-	r.copied = info.ModTime().UnixNano() != recordTime(r.files())
+	r.copied = stat.Mtim.Nano() != recordTime(r.files())
 	return r, nil
 }
 
@@ -78,6 +82,22 @@ func (r Record) rewritten(now etcddir.Fingerprint) bool {
 		return now.DatabaseModified != was.DatabaseModified
 	}
 	return now.DirModified != was.DirModified // etcd itself changes the database and the WAL, but not the directory
+}
+
+// matchesTimes reports whether unreadable files are the recorded ones, judging by the modification times that are
+// visible. Often that is only the time of the directory "member", which a restore replaces.
+func (r Record) matchesTimes(now etcddir.Fingerprint) bool {
+	was := r.files()
+	if was.Transaction == 0 || now.DirModified == 0 {
+		return false
+	}
+	if was.DirModified == 0 { // releases up to 0.4.0 lack these times, so the files must be older than the record
+		return max(now.DirModified, now.DatabaseModified, now.WALModified) <= r.changed
+	}
+	same := func(visible, recorded int64) bool { // tar rounds times down to seconds
+		return visible == 0 || visible == recorded || visible == recorded-recorded%int64(time.Second)
+	}
+	return same(now.DirModified, was.DirModified) && same(now.DatabaseModified, was.DatabaseModified) && same(now.WALModified, was.WALModified)
 }
 
 // pending reports that an import has begun and is not complete.

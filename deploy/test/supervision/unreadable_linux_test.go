@@ -1,0 +1,240 @@
+package supervision
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.etcd.io/etcd/etcdutl/v3/snapshot"
+	"go.uber.org/zap"
+	"golang.org/x/sys/unix"
+
+	"github.com/quartet-kv/quartet/deploy/ports"
+)
+
+// obeyFileModes makes file modes apply to the processes that the calling goroutine starts, even if it runs as root.
+func obeyFileModes(t *testing.T) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		return
+	}
+	runtime.LockOSThread() // never unlocked, so the changed thread ends with the goroutine
+	for _, capability := range []uintptr{unix.CAP_DAC_OVERRIDE, unix.CAP_DAC_READ_SEARCH} {
+		must(t, unix.Prctl(unix.PR_CAPBSET_DROP, capability, 0, 0, 0))
+	}
+}
+
+// restrict sets the mode of a path until undo is called or the test ends.
+func restrict(t *testing.T, path string, mode os.FileMode) (undo func()) {
+	t.Helper()
+	must(t, os.Chmod(path, mode))
+	undo = func() { _ = os.Chmod(path, 0o700) } // the path may be gone
+	t.Cleanup(undo)
+	return undo
+}
+
+// restorable is a stopped single member without privileges. Its key has the value "later", and "saved" in saved.db.
+type restorable struct {
+	t         *testing.T
+	dir, data string
+	flags     []string
+}
+
+func newRestorable(t *testing.T, more ...string) *restorable {
+	t.Helper()
+	obeyFileModes(t)
+	r := &restorable{t: t, dir: t.TempDir(), flags: append(members(t, 1, "http")[0], more...)}
+	r.data = filepath.Join(r.dir, "m0.etcd")
+	s := r.serve("")
+	r.put("saved")
+	must(t, start(t, r.dir, program, "snapshot", "save", "saved.db", "--endpoints="+clientURL(r.flags)).cmd.Wait())
+	r.put("later")
+	stop(s)
+	return r
+}
+
+func (r *restorable) flag(name string) string {
+	for _, flag := range r.flags {
+		if value, ok := strings.CutPrefix(flag, "--"+name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// restore replaces the directory "member" with the output of etcd's restore tool.
+func (r *restorable) restore() {
+	r.t.Helper()
+	made, member := r.t.TempDir(), filepath.Join(r.data, "member")
+	must(r.t, snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{
+		SnapshotPath: filepath.Join(r.dir, "saved.db"), OutputDataDir: made, Name: "m0",
+		InitialCluster: r.flag("initial-cluster"), PeerURLs: []string{r.flag("listen-peer-urls")},
+	}))
+	must(r.t, os.RemoveAll(member))
+	must(r.t, os.Rename(filepath.Join(made, "member"), member))
+	if r.flag("wal-dir") != "" {
+		must(r.t, os.Rename(r.path("member/wal/"+firstWAL), filepath.Join(r.dir, r.flag("wal-dir"), firstWAL)))
+	}
+}
+
+const firstWAL = "0000000000000000-0000000000000000.wal"
+
+// importSnapshot imports a restore, and writes the value "later" again.
+func (r *restorable) importSnapshot() *server {
+	r.t.Helper()
+	r.restore()
+	s := r.serve("saved")
+	r.put("later")
+	stop(s)
+	return s
+}
+
+func (r *restorable) path(name string) string { return filepath.Join(r.data, name) }
+
+func (r *restorable) wipe() {
+	must(r.t, errors.Join(os.RemoveAll(r.path("store")), os.RemoveAll(r.path("consensus"))))
+}
+
+func (r *restorable) put(value string) {
+	r.t.Helper()
+	ctx, client := connect(r.t, r.flags)
+	_, err := client.Put(ctx, "key", value)
+	must(r.t, err)
+}
+
+// serve starts the member, and checks the value of its key.
+func (r *restorable) serve(want string) *server {
+	r.t.Helper()
+	s := start(r.t, r.dir, member(r.flags)...)
+	s.expect("READY=1")
+	ctx, client := connect(r.t, r.flags)
+	response, err := client.Get(ctx, "key")
+	must(r.t, err)
+	got := ""
+	for _, kv := range response.Kvs {
+		got = string(kv.Value)
+	}
+	if got != want {
+		r.t.Fatalf("the member serves %q, want %q", got, want)
+	}
+	return s
+}
+
+// wantRefusal checks that a start and --print-config fail, and name the path and the remedy.
+func (r *restorable) wantRefusal(path string) {
+	r.t.Helper()
+	for _, more := range [][]string{{"--print-config"}, nil} {
+		s := start(r.t, r.dir, member(r.flags, more...)...)
+		s.waitForOutput("change their owner")
+		err := s.cmd.Wait()
+		out := read(r.t, s.output)
+		if err == nil || !strings.Contains(out, filepath.Join("m0.etcd", path)) {
+			r.t.Fatalf("%v: the member exited with %v:\n%s", more, err, out)
+		}
+	}
+}
+
+func TestUnreadableRestoreIsRefused(t *testing.T) {
+	t.Parallel()
+	imported := func(r *restorable) { r.importSnapshot() }
+	for name, c := range map[string]struct {
+		before func(*restorable)
+		hidden string
+		flags  []string
+	}{
+		"over a placeholder":      {hidden: "member"},
+		"database":                {hidden: "member/snap/db"},
+		"with --wal-dir":          {hidden: "member", flags: []string{"--wal-dir=wal"}},
+		"over imported files":     {hidden: "member", before: imported},
+		"WAL of the same content": {hidden: "member/wal/" + firstWAL, before: imported},
+		"new data directory":      {hidden: "member", before: func(r *restorable) { r.wipe(); must(r.t, os.Remove(r.path("etcd-import.json"))) }},
+		"wiped, with --self-heal": {hidden: "member", before: func(r *restorable) { imported(r); r.wipe() }, flags: []string{"--self-heal"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRestorable(t, c.flags...)
+			if c.before != nil {
+				c.before(r)
+			}
+			r.restore()
+			undo := restrict(t, r.path(c.hidden), 0)
+			r.wantRefusal(c.hidden)
+			undo()
+			r.serve("saved")
+		})
+	}
+}
+
+func TestMemberStartsBesideUnreadableFilesThatItImported(t *testing.T) {
+	t.Parallel()
+	for _, flag := range []string{"--self-heal=false", "--self-heal", "--wal-dir=wal"} {
+		t.Run(flag, func(t *testing.T) {
+			t.Parallel()
+			r := newRestorable(t, flag)
+			r.importSnapshot()
+			for _, hidden := range []string{"member", "member/snap", "member/snap/db", "member/wal"} {
+				undo := restrict(t, r.path(hidden), 0)
+				stop(r.serve("later"))
+				undo()
+			}
+			r.serve("later")
+		})
+	}
+}
+
+func TestRecordOfRelease040TellsUnreadableFilesApart(t *testing.T) {
+	t.Parallel()
+	r := newRestorable(t)
+	r.importSnapshot()
+	record := r.path("etcd-import.json")
+	laterFields := regexp.MustCompile(`,\s*"(database|wal|dir)Modified":\s*"\d+"`)
+	must(t, os.WriteFile(record, []byte(laterFields.ReplaceAllString(read(t, record), "")), 0o600))
+	undo := restrict(t, r.path("member"), 0)
+	stop(r.serve("later"))
+	undo()
+	r.restore()
+	restrict(t, r.path("member"), 0)
+	r.wantRefusal("member")
+}
+
+func TestWipedMemberBesideUnreadableFilesFormsNoEmptyCluster(t *testing.T) {
+	t.Parallel()
+	r := newRestorable(t)
+	r.importSnapshot()
+	r.wipe()
+	restrict(t, r.path("member"), 0)
+	r.wantRefusal("member")
+	start(t, r.dir, member(r.flags, "--self-heal")...).waitForOutput("holds etcd's data without the writes since the import")
+}
+
+func TestUnreadableDirectoriesOfOthersPreventNoStart(t *testing.T) {
+	t.Parallel()
+	client := func() string { return "--client-addr=" + ports.Loopback(freePorts(t, 1)) }
+	inData := slices.Concat(members(t, 1, "http")[0], []string{"--data-dir=data"})
+	for name, argv := range map[string][]string{
+		"member":           member(inData),
+		"--wal-dir":        member(inData, "--wal-dir=wal"),
+		"--restore-from":   member(inData, "--self-heal", "--restore-from=backups"),
+		"separate daemons": {program, "up", "--split", "--members=1", "--data-dir=data", client()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			obeyFileModes(t)
+			dir := t.TempDir()
+			for _, volume := range []string{"data", "wal", "backups"} {
+				must(t, os.MkdirAll(filepath.Join(dir, volume, "lost+found"), 0o700))
+				restrict(t, filepath.Join(dir, volume, "lost+found"), 0)
+			}
+			restrict(t, dir, 0o100)
+			for range 2 {
+				s := start(t, dir, argv...)
+				s.expect("READY=1")
+				stop(s)
+			}
+		})
+	}
+}
