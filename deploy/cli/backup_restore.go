@@ -39,7 +39,7 @@ func backupRestore() *cobra.Command {
 command restores the newest revision. If the newest chain does not continue an older one, the command
 lists these chains and requires --chain. The flags for the directories and the membership are those of
 "quartet snapshot restore".
-Users and roles are those of the newest base at or before the point.
+Users and roles are those of the newest base at or before the point. The command prints its time.
 
 Without --bump-revision, the command adds as many billions to the revision as are needed to exceed
 every chain, every earlier restore and the data of --replace. It records the result in the backup.
@@ -159,6 +159,7 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 		fmt.Fprintf(out, "restored %s to revision %d of %s\n", dir, result.Revision, backup.FormatTime(result.Time))
 	}
 	fmt.Fprintf(out, "chain: %s\nbase: %s\n", result.Chain, filepath.Base(result.Base))
+	fmt.Fprintf(out, "users and roles: as of %s; later changes to them are not restored\n", backup.FormatTime(result.BaseTime))
 	if job.Store.Bump > 0 {
 		fmt.Fprintf(out, "the revision is bumped to %d\n", result.Revision+job.Store.Bump)
 	}

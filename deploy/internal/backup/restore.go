@@ -34,6 +34,8 @@ type Restored struct {
 	Revision    int64
 	// Time is when the revision reached the backup, or when the base was taken if no revision was applied to it.
 	Time time.Time
+	// BaseTime is when the base was taken. The restored users and roles are those of the base.
+	BaseTime time.Time
 	// Earlier is the reason why the point was not reached. It is nil unless Point.AcceptEarlier is set.
 	Earlier error
 	// Warnings describe newer bases that could not be used, and a time at which the backup was behind the source.
@@ -68,7 +70,7 @@ func (p *Plan) Restore(ctx context.Context, snapshot string, open func() (Import
 	return result, nil
 }
 
-// fetchBase downloads the newest intact base at or before the point.
+// fetchBase downloads the newest intact base at or before the point, and records that base in result.
 func (p *Plan) fetchBase(ctx context.Context, snapshot string, result *Restored, report progress.Func) error {
 	var problems []error
 	var wantedAuth string
@@ -85,7 +87,7 @@ func (p *Plan) fetchBase(ctx context.Context, snapshot string, result *Restored,
 		} else if err != nil {
 			return err
 		}
-		result.Base, result.Revision, result.Time = b.name(), b.revision, b.time
+		result.Base, result.Revision, result.Time, result.BaseTime = b.name(), b.revision, b.time, b.time
 		for _, problem := range problems {
 			result.Warnings = append(result.Warnings, fmt.Errorf("%w; an older base was used", problem))
 		}

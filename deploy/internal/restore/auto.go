@@ -149,7 +149,8 @@ func (r *Auto) stage(ctx context.Context, engine string, log *slog.Logger) (err 
 	for _, warning := range append(plan.Warnings, result.Warnings...) {
 		log.Warn("the backup has a problem that did not prevent the restore", "err", warning)
 	}
-	log.Info("restored the backup", "chain", result.Chain, "revision", result.Revision, "as_of", backup.FormatTime(result.Time))
+	log.Info("restored the backup", "chain", result.Chain, "revision", result.Revision, "as_of", backup.FormatTime(result.Time),
+		"users_and_roles_as_of", backup.FormatTime(result.BaseTime))
 	return nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -123,6 +124,10 @@ func TestEmptyMembersRestoreTheBackup(t *testing.T) {
 	c.startAll()
 	c.waitForVoters()
 	f.compare(f.connect(c.Cluster, "", ""), revision, true)
+	usersTime := regexp.MustCompile(`users_and_roles_as_of\W+` + f.list()[0].FirstTime)
+	if !slices.ContainsFunc(trioNames, func(name string) bool { return usersTime.MatchString(c.Log(name)) }) {
+		t.Errorf("no member has logged %s", usersTime)
+	}
 }
 
 func TestStartCompletesCommittedRestore(t *testing.T) {

@@ -7,8 +7,9 @@ import (
 
 // restorable is a range that "backup list" prints.
 type restorable struct {
-	Chain string
-	Bases int
+	Chain     string
+	FirstTime string // the time of the first base
+	Bases     int
 }
 
 // list fails the test if the command warns, because the warning is not JSON.

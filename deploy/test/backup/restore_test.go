@@ -2,6 +2,7 @@ package backup
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -60,5 +61,26 @@ func TestLaterRestoreExceedsARestoreThatWasNotBackedUp(t *testing.T) {
 			t.Fatalf("the restore of revision %d starts at %d, after revision %d was served", revision, got, served)
 		}
 		served = got
+	}
+}
+
+func TestEveryRestoreReportsTheTimeOfItsUsers(t *testing.T) {
+	tier.Long.Require(t)
+	t.Parallel()
+	f := newFixture(t, harness.Compact)
+	f.startBackup()
+	f.write(5) // the restored revision is then newer than the base
+	f.catchUp()
+	want := "\nusers and roles: as of " + f.list()[0].FirstTime + "; "
+	path := func(name string) string { return filepath.Join(t.TempDir(), name) }
+	for _, flags := range [][]string{
+		{"--data-dir", path("member")},
+		{"--store-dir", path("store"), "--consensus-dir", path("consensus")},
+		{"--output", path("restored.db")},
+	} {
+		out := f.run(f.program, append([]string{"backup", "restore", "--from", f.target}, flags...)...)
+		if !strings.Contains(out, want) {
+			t.Errorf("the restore with %s does not print %q:\n%s", flags[0], want, out)
+		}
 	}
 }
