@@ -1,7 +1,7 @@
 quartet member &
 ready
 etcdctl put k base
-{{backup: --to backups}}
+{{backup: --to backups --metrics-listen}}
 backup=$!
 stored() { curl -fsS 127.0.0.1:2490/metrics | grep -x "quartet_backup_revision $1"; }
 eventually stored 2
@@ -43,6 +43,33 @@ quartet member --data-dir earlier &
 ready
 holds k wanted
 green
+over
+
+# A planned restore keeps the second new user, whose base is due only after a minute.
+mkdir planned && cd planned
+quartet member &
+ready
+{{backup: --to backups --metrics-listen}}
+backup=$!
+eventually curl -fsS 127.0.0.1:2490/health
+etcdctl user add first:secret
+has_two_bases() { quartet backup list --from backups -w json | grep '"bases":2'; }
+eventually has_two_bases
+etcdctl user add shop:secret
+kill $backup
+wait $backup
+{
+{{backup: --base-interval 10s}}
+} 2>base.log
+backup=$!
+eventually grep 'base added.*--base-interval' base.log
+kill $backup
+wait $backup
+over
+quartet backup restore --from backups --data-dir newest
+quartet member --data-dir newest &
+ready
+etcdctl user get shop
 
 # The walk has no S3 server, so this command is only parsed. TestRandomHistoryInS3 uses a bucket.
 quartet() { command quartet "$@" --help >/dev/null; }

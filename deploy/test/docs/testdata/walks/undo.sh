@@ -1,7 +1,7 @@
 quartet member &
 ready
 etcdctl put /shop/k wanted
-{{backup: --to backups}}
+{{backup: --to backups --metrics-listen}}
 stored() { curl -fsS 127.0.0.1:2490/metrics | grep -x "quartet_backup_revision $1"; }
 eventually stored 2
 time=$(date -u +%FT%T.%NZ)
