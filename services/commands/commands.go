@@ -53,12 +53,14 @@ var table = [...]row{
 	logpb.Command_LEASE_CHECKPOINT: {protocol: 1, describe: describeNothing},
 }
 
-// rowOf returns the zero row for a kind that this build does not know.
-func rowOf(kind logpb.Command_Kind) row {
+// noRow stands for a kind that this build does not know.
+var noRow row
+
+func rowOf(kind logpb.Command_Kind) *row {
 	if kind < 0 || int(kind) >= len(table) {
-		return row{}
+		return &noRow
 	}
-	return table[kind]
+	return &table[kind]
 }
 
 // Protocol returns the protocol version that added a kind, or 0 if this build does not know the kind.
