@@ -19,6 +19,8 @@ IMAGE=$images/etcd:quartet
 follow $page 'stop_pods kube-apiserver etcd'
 follow $page 'runAsUser'
 controllers_work "after the swap"
+follow $page '/var/lib/etcd/member'
+controllers_work "without etcd's files"
 quartet status
 
 follow $page 'backup run'

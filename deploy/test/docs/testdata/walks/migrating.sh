@@ -41,6 +41,19 @@ eventually same_members
 green
 etcdctl put second quartet
 
+for i in 1 2 3; do
+  grep -q "not a current backup" m$i.log
+  on $i
+  mv m$i.log m$i.first.log
+{{migrating: realpath}}
+  serve holds second quartet
+  green
+  fails grep "not a current backup" m$i.log
+  grep -q placeholder m$i.etcd/member/snap/db
+  test -f m$i.etcd.old.*/member/snap/db
+done
+test -f m2.etcd.old.*/*.wal
+
 SOURCE=127.0.0.1:2379
 {{migrating: MEMBERS=}}
 {{migrating: save quartet.db}}

@@ -238,3 +238,29 @@ func TestUnreadableDirectoriesOfOthersPreventNoStart(t *testing.T) {
 		})
 	}
 }
+
+func TestEachStartWarnsWhileEtcdsFilesRemain(t *testing.T) {
+	t.Parallel()
+	r := newRestorable(t)
+	check := func(when string, s *server, want bool) {
+		t.Helper()
+		out := read(t, s.output)
+		if strings.Contains(out, "is not a current backup") != want {
+			t.Errorf("%s: want a warning: %t; got:\n%s", when, want, out)
+		}
+	}
+	restart := func() *server {
+		s := r.serve("later")
+		stop(s)
+		return s
+	}
+	check("with a placeholder", restart(), false)
+	check("at the import", r.importSnapshot(), true)
+	check("after the import", restart(), true)
+	undo := restrict(t, r.path("member"), 0)
+	check("with unreadable files", restart(), true)
+	undo()
+	must(t, os.Rename(r.path("member"), filepath.Join(r.dir, "old")))
+	check("after the move", restart(), false)
+	check("with the new placeholder", restart(), false)
+}
