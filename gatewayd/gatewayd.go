@@ -221,8 +221,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 }
 
 // Ready returns when a linearizable read works, or with the last error when ctx ends. With Config.Member, it also waits
-// until that member's store has caught up and the member votes, unless it was added as a learner. A gateway outside
-// the member waits at most ten seconds for a member that is down or removed.
+// until that member's store has caught up and the member votes, unless it was added as a learner.
 func (g *Gatewayd) Ready(ctx context.Context) error {
 	select {
 	case <-g.serving:

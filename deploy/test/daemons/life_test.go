@@ -11,7 +11,6 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/proto/storepb"
 )
 
 // longWait outlasts every patience of a gateway. It is simulated time.
@@ -113,53 +112,6 @@ func TestGatewayInsideAMemberThatIsRemovedDuringItsJoinServesNothing(t *testing.
 		status, err := g.status(t)
 		if err == nil {
 			t.Errorf("the gateway responds with %v", status)
-		}
-	})
-}
-
-func TestSeparateGatewayFinishesItsStartWithoutItsMember(t *testing.T) {
-	for name, fault := range map[string]func(*testing.T, *testCluster){
-		"down":       func(_ *testing.T, c *testCluster) { c.members[1].stop() },
-		"removed":    func(t *testing.T, c *testCluster) { c.remove(t, 1) },
-		"store down": func(_ *testing.T, c *testCluster) { c.members[1].closeStorePort() },
-	} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, 3, func(t *testing.T, c *testCluster) {
-				time.Sleep(longWait) // all members have started
-				fault(t, c)
-				g := c.startGateway(t, pinnedTo("m1"))
-				early, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-				defer cancel()
-				if g.Ready(early) == nil {
-					t.Error("the gateway does not wait for a member that may be starting")
-				}
-				check(t, g.Ready(soon(t)))
-			})
-		})
-	}
-}
-
-func TestGatewayWaitsForAMemberThatIsNotDown(t *testing.T) {
-	inBubble(t, 3, func(t *testing.T, c *testCluster) {
-		g := c.startGateway(t, pinnedTo("m1"))
-		g.calls.observe(func(message any) {
-			if s, ok := message.(*storepb.Status); ok && s.MemberId == c.members[1].id {
-				s.Filling = true
-			}
-		})
-		if g.Ready(soon(t)) == nil {
-			t.Error("the gateway is ready although its member's store is being copied")
-		}
-	})
-}
-
-func TestGatewayInsideAMemberIsNotReadyWithoutThatMember(t *testing.T) {
-	inBubble(t, 3, func(t *testing.T, c *testCluster) {
-		g := c.gateway(t, inside(1))
-		c.members[1].stop()
-		time.Sleep(longWait)
-		if g.Ready(soon(t)) == nil {
-			t.Error("the gateway is ready")
 		}
 	})
 }

@@ -504,3 +504,35 @@ func TestSelfHealingConsensusdWithoutALeaderIsNotReady(t *testing.T) {
 		stop(s)
 	}
 }
+
+// The store of a member whose consensusd is down follows the other members, so its index keeps growing.
+func TestGatewayOfAFailedMemberLetsItsStartTimeOut(t *testing.T) {
+	tier.Slow.Require(t)
+	t.Parallel()
+	c := newGrowing(t, program, "member", "--self-heal")
+	second := c.plan("existing")
+	c.start(second)
+	second.expect("READY=1")
+	port := freePorts(t, 4)
+	listen, store := ports.Loopback(port), ports.Loopback(port+1)
+	seed := c.members[0].peerURL
+	consensusd := start(t, c.dir, program, "consensusd", "--listen="+listen, "--name=m2", "--data-dir=consensus", "--self-heal",
+		"--member=name=m0,peer="+seed, "--member=name=m2,peer=http://"+listen+",store="+store)
+	start(t, c.dir, program, "stored", "--listen="+store, "--data-dir=store",
+		"--member-consensus="+listen+","+strings.TrimPrefix(seed, "http://"))
+	consensusd.expect("READY=1")
+	consensusd.kill()
+
+	bound := &joiner{endpoint: "http://" + ports.Loopback(port+2)}
+	bound.server = start(t, c.dir, program, "gatewayd", "--client-listen="+bound.endpoint, "--consensus="+seed, "--member=m2")
+	for range extensionPause / time.Second {
+		c.retry("a write", bound, func(ctx context.Context, client *clientv3.Client) error {
+			_, err := client.Put(ctx, "k", "v")
+			return err
+		})
+		message, err := bound.next(time.Now().Add(time.Second))
+		if err == nil {
+			t.Fatalf("got %q", message)
+		}
+	}
+}
