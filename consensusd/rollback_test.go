@@ -83,6 +83,12 @@ func TestLossThatPeersRevealOutlastsARestart(t *testing.T) {
 			}
 			m.clear()
 			m.mustNotStart()
+			for dir, lost := range map[string]bool{m.cfg.DataDir: true, rightLog: false} {
+				info, err := consensusd.InspectLog(dir, discard, nil)
+				if err != nil || info.Lost != lost {
+					t.Errorf("InspectLog returned Lost=%t, %v, want %t", info.Lost, err, lost)
+				}
+			}
 
 			m.cfg.DataDir, m.store = rightLog, rightStore
 			m.start()

@@ -240,10 +240,12 @@ type LogInfo struct {
 	Payloads   uint64 // entries that clients proposed
 	LastTerm   uint64
 	DataLength uint64 // of all payloads
+	// Lost is true if a start has found that the log lacks entries which the member had acknowledged.
+	Lost bool
 }
 
-// InspectLog reads every entry of the log in dataDir and checks it. The member must
-// be stopped. The error names the file and the offset of what is damaged.
+// InspectLog verifies every entry of the log in dataDir, and describes the log. The member must be stopped.
+// For a corrupt log, the error names the file and the offset.
 func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info LogInfo, err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)})
 	if err != nil {
@@ -271,6 +273,11 @@ func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info Lo
 	if err != nil {
 		return info, err
 	}
+	marker, err := bootstrap.DirAt(dataDir).ReadMarker()
+	if err != nil {
+		return info, err
+	}
+	info.Lost = marker.CheckLog(true) != nil
 	info.Status = meta.State.Status()
 	st := info.Status
 	id.Describe(st)

@@ -51,6 +51,9 @@ func logInspect() *cobra.Command {
 			} {
 				fmt.Fprintf(w, "%s\t%v\n", line.name, line.value)
 			}
+			if info.Lost {
+				fmt.Fprintln(w, "unusable\tthe log has lost entries, so the member must not vote")
+			}
 			for _, m := range st.Members {
 				fmt.Fprintf(w, "member %x\t%s %v learner=%t started=%t\n", m.Id, m.Name, keytext.HidePasswords(fmt.Sprint(m.PeerUrls)), m.Learner, m.Log != 0)
 			}

@@ -3,6 +3,7 @@ package healing
 import (
 	"context"
 	"os"
+	"strings"
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -47,6 +48,8 @@ func TestExposedMemberStaysOutUntilItsDiskIsBack(t *testing.T) {
 	m2.start()
 	m2.awaitFailure("must not vote", "latest files", "quartet member replace", "lost quorum")
 	m3.servesOnlySerializable(original)
+	out, err := f.Quartet(t.Context(), "log", "inspect", "--data-dir", m2.dir)
+	f.must(expect(strings.Contains(out, "the log has lost entries"), "log inspect printed %q, %v", out, err))
 
 	f.must(os.RemoveAll(m2.dir))
 	f.must(os.Rename(m2.dir+".right", m2.dir))
