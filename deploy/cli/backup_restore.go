@@ -39,7 +39,7 @@ func backupRestore() *cobra.Command {
 command restores the newest revision. If the newest chain does not continue an older one, the command
 lists these chains and requires --chain. The flags for the directories and the membership are those of
 "quartet snapshot restore".
-Users and roles are those of the newest base at or before the point. The command prints its time.
+Users and roles are those of the newest base at or before the point. The command prints the time of that base.
 
 Without --bump-revision, the command adds as many billions to the revision as are needed to exceed
 every chain, every earlier restore and the data of --replace. It records the result in the backup.

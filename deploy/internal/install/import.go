@@ -57,7 +57,7 @@ func (p Plan) WarnOfEtcdFiles(log *slog.Logger) {
 		return
 	}
 	log.Warn("etcd's old files receive no writes, so a copy of member/snap/db is not a current backup; " +
-		"back up with quartet snapshot save, and move these files out of the data directory once the cluster is healthy")
+		"back up with quartet snapshot save, and move these files away as \"Swap the binary\" in docs/migrating.md describes")
 }
 
 // RecordEtcd records etcd's present files for the action Open, so that a later start notices their change.
