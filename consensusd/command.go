@@ -94,7 +94,7 @@ const (
 // Ready returns when the member votes or was added as a learner, and fails only when ctx ends. With SelfHeal, a leader must
 // have accepted the log, because the member may still replace itself before that.
 //
-// The promotion waits for the local store, so each step of that store extends the start timeout.
+// The promotion waits for the local store, so Ready extends the start timeout while that store makes progress.
 func (s standalone) Ready(ctx context.Context) error {
 	var progress string
 	for {

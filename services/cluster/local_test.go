@@ -37,6 +37,7 @@ func restarted(log logid.Lineage) *consensuspb.Status {
 	return s
 }
 
+// expectLeader checks that the leader is settled after many ticks of the Directory. The minute is simulated time.
 func expectLeader(t *testing.T, d *cluster.Directory, when string, want uint64) {
 	t.Helper()
 	time.Sleep(time.Minute)

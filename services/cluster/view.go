@@ -32,7 +32,7 @@ type View struct {
 // Member is one member of a View.
 type Member struct {
 	*consensuspb.Member
-	// Reachable: its consensusd is being observed right now.
+	// Reachable is true while its consensusd responds, unless it names a leader that the Directory refuses to follow.
 	Reachable bool
 	// StoreEjected: its store is dead, silent or behind, and a voter's is better off. It is
 	// not asked, and left by those who use it.
