@@ -5,10 +5,5 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
-// Findings returns the findings of an overview. It derives them for a gateway of release 0.6.0 or older, which sends none.
-func Findings(c *gatewaypb.Cluster) []*gatewaypb.Finding {
-	if len(c.Findings) > 0 {
-		return c.Findings
-	}
-	return overview.Judge(c)
-}
+// Findings returns the findings of an overview. It derives those that a gateway of an older release does not send.
+func Findings(c *gatewaypb.Cluster) []*gatewaypb.Finding { return overview.Complete(c) }

@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/bar"
-	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/keytext"
 )
 
@@ -95,7 +93,7 @@ func checkCluster(ctx context.Context, flags *clientFlags) (all []finding) {
 	now, err := endpoints.ask(ctx)
 	responds := false
 	for _, e := range endpoints {
-		if slices.ContainsFunc(now.GetFindings(), func(f *gatewaypb.Finding) bool { return f.Subject == e.subject() }) {
+		if e.reported {
 			continue
 		}
 		found, ok := e.check(ctx)

@@ -15,8 +15,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 const (
@@ -53,7 +53,7 @@ func (e *surveyed) remedy() string {
 	case e.leaderless():
 		return remedyNoLeader
 	default:
-		return "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"
+		return diagnosis.EndpointFails.Remedy
 	}
 }
 
@@ -138,19 +138,20 @@ func clockDifference(ctx context.Context, endpoint string, secure *tls.Config) (
 	return there.Add(time.Second / 2).Sub(here), err
 }
 
-// judgeCluster returns the findings of the cluster, and then checks its size, releases and placement.
+// judgeCluster returns the verdict and the findings of the cluster, and then checks its size, releases and placement.
 func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
-	for _, f := range gatewayd.Findings(c) {
-		wrong := f.Severity == "page" || f.Severity == "ticket"
-		all = append(all, finding{Check: f.Subject, Wrong: wrong, Warning: f.Severity == "warning", Result: f.Detail, Remedy: f.Remedy})
+	all = append(all, finding{Check: "verdict", Wrong: c.Verdict.Problem != "", Result: verdictLine(c)})
+	for _, f := range c.Findings {
+		wrong := diagnosis.KindOf(f).Impairs
+		all = append(all, finding{Check: f.Subject, Wrong: wrong, Warning: !wrong && f.Severity != diagnosis.Info, Result: f.Detail, Remedy: f.Remedy})
 	}
 	voters, hosts := 0, map[string][]string{}
 	for _, m := range c.Members {
 		name := cmp.Or(m.Name, m.Id)
-		if m.Trouble == "" && m.Role != "joining" && (m.Waits == "" || m.Role == "learner") {
+		if m.Role != "joining" && diagnosis.MemberProblem(c, m) == "" {
 			all = append(all, finding{Check: "member " + name, Result: fmt.Sprintf("%s, %d entries behind", m.Role, m.Behind)})
 		}
-		if m.Role != "learner" && m.Role != "joining" {
+		if diagnosis.IsVoter(m) {
 			voters++
 			if m.Trouble == "" && !slices.ContainsFunc(c.Gateways, func(g *gatewaypb.Gateway) bool { return g.Member == name }) {
 				all = append(all, finding{Check: "gateway of " + name, Result: "no gateway is bound to this member, so `etcdctl endpoint --cluster` omits it"})

@@ -50,9 +50,9 @@ func TestMistakesGetHints(t *testing.T) {
 
 func TestStatusSortsMembersAndShowsNoFiguresOfADeadOne(t *testing.T) {
 	var out strings.Builder
-	err := writeStatus(&out, &gatewaypb.Cluster{Keys: 1, Leases: 1, Members: []*gatewaypb.Member{
+	err := writeStatus(&out, judged(&gatewaypb.Cluster{Keys: 1, Leases: 1, Members: []*gatewaypb.Member{
 		{Name: "b", Role: "leader", Engine: "badger", Lessor: true}, {Name: "a", Role: "follower", Trouble: "not responding"},
-	}}, "table")
+	}}), "table")
 	if err != nil || !regexp.MustCompile(`1 key, 1 lease\n\n.*\na +- +down( +-){2} +not responding\nb .*\n\n.*\na( +-){6}\nb +badger `).MatchString(out.String()) {
 		t.Fatalf("%v:\n%s", err, &out)
 	}

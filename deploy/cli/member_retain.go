@@ -22,13 +22,12 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 const (
 	// retainPause is the pause between two steps.
 	retainPause = 500 * time.Millisecond
-	// retainBehindMax is the number of log entries that a caught-up store may lack under load.
-	retainBehindMax = 1000
 	// retainMetricsBytesMax limits the metrics of one endpoint.
 	retainMetricsBytesMax = 16 << 20
 )
@@ -113,7 +112,7 @@ func (r *retainer) step(ctx context.Context) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	m, err := nextRemoval(cluster.Members, r.names)
+	m, err := nextRemoval(cluster, r.names)
 	if m == nil {
 		return err == nil, err
 	}
@@ -171,15 +170,19 @@ func (r *retainer) membersAt(ctx context.Context, endpoint string) (names []stri
 //
 // Unhealthy members go first, because the quorum may need the healthy ones. The leader goes last: it transfers
 // the leadership before its removal, and only named members are left to take it.
-func nextRemoval(members []*gatewaypb.Member, names []string) (*gatewaypb.Member, error) {
+func nextRemoval(c *gatewaypb.Cluster, names []string) (*gatewaypb.Member, error) {
 	var unhealthy, follower, leader *gatewaypb.Member
 	var wait error
 	named := 0
-	for _, m := range members {
-		switch problem := voterProblem(m); {
+	for _, m := range c.Members {
+		problem := diagnosis.MemberProblem(c, m)
+		if problem == "" && !diagnosis.IsVoter(m) {
+			problem = "has not been promoted"
+		}
+		switch {
 		case slices.Contains(names, m.Name), slices.Contains(names, m.Id):
 			if named++; problem != "" {
-				wait = fmt.Errorf("the member %q is not a healthy voter: %s", m.Name, problem)
+				wait = fmt.Errorf("the member %q is not a healthy voter: it %s", m.Name, problem)
 			}
 		case m.Role == "leader":
 			leader = m
@@ -192,21 +195,8 @@ func nextRemoval(members []*gatewaypb.Member, names []string) (*gatewaypb.Member
 	switch {
 	case named == 0:
 		return nil, fmt.Errorf("none of %q is a member; `quartet member list` shows the names", names)
-	case named < len(members) && wait != nil:
+	case named < len(c.Members) && wait != nil:
 		return nil, wait
 	}
 	return cmp.Or(unhealthy, follower, leader), nil
-}
-
-// voterProblem returns why m is not a healthy voter that has caught up, or "".
-func voterProblem(m *gatewaypb.Member) string {
-	switch {
-	case m.Trouble != "" || m.Waits != "":
-		return cmp.Or(m.Trouble, m.Waits)
-	case m.Role != "leader" && m.Role != "follower":
-		return "it has not been promoted"
-	case m.Applied == 0 || m.Behind > retainBehindMax:
-		return "its store has not caught up"
-	}
-	return ""
 }

@@ -5,17 +5,18 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 func TestNextRemoval(t *testing.T) {
 	rows := map[string]*gatewaypb.Member{
-		"leader":    {Role: "leader", Applied: 1},
-		"follower":  {Id: "a1", Role: "follower", Applied: 1},
-		"other":     {Role: "follower", Applied: 1, Behind: retainBehindMax},
-		"slow":      {Role: "follower", Applied: 1, Behind: retainBehindMax + 1},
-		"fenced":    {Role: "follower", Applied: 1, Trouble: "fenced"},
-		"cut":       {Role: "follower", Applied: 1, Waits: "unreachable"},
-		"joining":   {Role: "joining", Applied: 1},
+		"leader":    {Role: "leader", Commit: 1, Engine: "badger"},
+		"follower":  {Id: "a1", Role: "follower", Commit: 1, Engine: "badger"},
+		"other":     {Role: "follower", Commit: 1, Engine: "badger", Behind: diagnosis.LagMax},
+		"slow":      {Role: "follower", Commit: 1, Engine: "badger", Behind: diagnosis.LagMax + 1},
+		"fenced":    {Role: "follower", Commit: 1, Engine: "badger", Trouble: "fenced"},
+		"cut":       {Role: "follower", Commit: 1, Engine: "badger", Waits: "unreachable"},
+		"joining":   {Role: "joining", Commit: 1, Engine: "badger"},
 		"unstarted": {Role: "follower"},
 	}
 	for _, c := range []struct{ members, names, want string }{
@@ -36,7 +37,7 @@ func TestNextRemoval(t *testing.T) {
 			rows[name].Name = name
 			members = append(members, rows[name])
 		}
-		m, err := nextRemoval(members, strings.Fields(c.names))
+		m, err := nextRemoval(&gatewaypb.Cluster{Members: members}, strings.Fields(c.names))
 		got := m.GetName()
 		if err != nil {
 			got += "wait"

@@ -48,7 +48,7 @@ func memberTools() []*cobra.Command {
 	remove := t.command("remove NAME|ID", "Remove a member from the cluster permanently", 1, func(cmd *cobra.Command, args []string) error {
 		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberRemove(ctx, id); return err })
 	})
-	return []*cobra.Command{add, acceptEndpoints(list), promotion, remove, t.replaceCommand(), retainCommand(), recoverCommand()}
+	return []*cobra.Command{add, acceptEndpoints(list), promotion, remove, t.replaceCommand(), retainCommand(), okToStopCommand(), restartOrderCommand(), recoverCommand()}
 }
 
 // memberTool asks a cluster by its endpoints.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 // statusEvery is between looks of `quartet status --watch`.
@@ -95,8 +96,8 @@ depend on the verdict.`,
 	return acceptEndpoints(cmd)
 }
 
-// askStatus returns the overview of the cluster. A gateway that has never reached a store cannot authenticate
-// the caller, and refuses the overview. The error then includes the problems that the member reports to anybody.
+// askStatus returns the overview of the cluster, with all findings. A gateway that has never reached a store cannot
+// authenticate the caller, and refuses the overview. The error then includes the problems that the member reports to anybody.
 func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
@@ -107,6 +108,7 @@ func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster
 	}()
 	now, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
 	if err == nil {
+		now.Findings = gatewayd.Findings(now)
 		return now, nil
 	}
 	err = fmt.Errorf("get the cluster status from %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
@@ -136,10 +138,10 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	gateways := []string{"GATEWAY\tBOUND\tREQ/S\tWATCHERS\tHITS\tCLIENTS"}
 	byName := func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Name, b.Name) }
 	for _, m := range slices.SortedStableFunc(slices.Values(c.Members), byName) {
-		members = append(members, memberRow(m, c.Findings))
+		members = append(members, memberRow(c, m))
 		stores = append(stores, storeRow(m))
 	}
-	sections := convertEach(append([]string{judgeHealth(c).line}, notices(c)...), wrap)
+	sections := convertEach(append([]string{verdictLine(c)}, notices(c)...), wrap)
 	sections = append(sections,
 		wrap(fmt.Sprintf("cluster %s, term %d\nrevision %d (compacted at %d), %s, %s",
 			c.Id, c.Term, c.Revision, c.CompactRevision, english.Plural(int(c.Keys), "key", ""), leases)),
@@ -149,17 +151,12 @@ func writeStatus(to io.Writer, c *gatewaypb.Cluster, format string) error {
 	return err
 }
 
+func verdictLine(c *gatewaypb.Cluster) string { return c.Verdict.State + ": " + c.Verdict.Summary }
+
 // notices returns the findings and the repairs, which follow the verdict.
 func notices(c *gatewaypb.Cluster) (all []string) {
-	marks := map[string]string{"page": "FAILING", "ticket": "DEGRADED", "warning": "WARNING", "info": "OK"}
-	for _, f := range gatewayd.Findings(c) {
-		text := marks[f.Severity] + " " + f.Subject + ": " + f.Detail
-		switch f.Kind {
-		case "alarm":
-			text = "ALARM " + f.Detail
-		case "outage":
-			text = "DOWN " + f.Subject + " " + f.Detail
-		}
+	for _, f := range c.Findings {
+		text := diagnosis.Line(f)
 		if f.Remedy != "" && f.Remedy != c.Advice {
 			text += "\n" + cellGap + "Remedy: " + f.Remedy
 		}
@@ -177,12 +174,10 @@ func notices(c *gatewaypb.Cluster) (all []string) {
 }
 
 // memberRow returns a member's cells. A dash stands for a figure of a daemon that has not responded.
-func memberRow(m *gatewaypb.Member, findings []*gatewaypb.Finding) string {
+func memberRow(c *gatewaypb.Cluster, m *gatewaypb.Member) string {
 	state := cmp.Or(m.Trouble, m.Waits, "healthy")
-	for _, f := range findings {
-		if state == "healthy" && (f.Subject == "wiring of "+m.Name || f.Subject == "Raft log of "+m.Name) {
-			state = "degraded; see below"
-		}
+	if state == "healthy" && diagnosis.MemberFinding(c, m) != nil {
+		state = "degraded; see below"
 	}
 	if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
 		state = "ready to be promoted"

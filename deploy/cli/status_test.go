@@ -23,7 +23,7 @@ func sampleStatus(t *testing.T, name, problem string) string {
 	load := &gatewaypb.GatewayLoad{Connections: 4321, Requests: 54321, Events: 654321}
 	load.Cache = &gatewaypb.CacheLoad{Hits: 1999, Misses: 1, Bytes: 123e6, CapacityBytes: 492e6}
 	var out strings.Builder
-	err := writeStatus(&out, &gatewaypb.Cluster{
+	err := writeStatus(&out, judged(&gatewaypb.Cluster{
 		Id: "8e9e05c52164694d", Term: 17, Revision: 9876543210, CompactRevision: 9876000000, Keys: 2500000, Leases: 10000, Advice: problem,
 		Members: []*gatewaypb.Member{member("a", "leader", ""), member(name, "follower", problem)},
 		Outages: []*gatewaypb.Outage{{Process: "gatewayd", Name: name, Detail: problem}},
@@ -31,7 +31,7 @@ func sampleStatus(t *testing.T, name, problem string) string {
 			{Name: "a", Member: "a", Watchers: 7, Load: load, ClientUrls: []string{"http://127.0.0.1:2379"}},
 			{Name: name, Member: name, Watchers: 8, Load: load, Differences: []string{problem}, ClientUrls: []string{"https://" + name + ":2379", "https://10.0.0.2:2379"}},
 		},
-	}, "table")
+	}), "table")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestStatusHasOneLinePerGatewayAndKeepsThePatternsOfReleasedScripts(t *testi
 		})
 	}
 	var out strings.Builder
-	err := writeStatus(&out, c, "table")
+	err := writeStatus(&out, judged(c), "table")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,9 +106,9 @@ b     -
 }
 
 func TestMiswiredMemberIsNotHealthy(t *testing.T) {
-	findings := []*gatewaypb.Finding{{Subject: "wiring of a"}, {Subject: "Raft log of b"}}
+	findings := []*gatewaypb.Finding{{Severity: "ticket", Kind: "wiring", Subject: "wiring of a"}, {Severity: "ticket", Kind: "log", Subject: "Raft log of b"}}
 	for name, healthy := range map[string]bool{"a": false, "b": false, "c": true} {
-		row := memberRow(&gatewaypb.Member{Name: name}, findings)
+		row := memberRow(&gatewaypb.Cluster{Findings: findings}, &gatewaypb.Member{Name: name})
 		if strings.HasSuffix(row, "healthy") != healthy {
 			t.Errorf("the row is %q", row)
 		}

@@ -13,9 +13,10 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
-// waitPause is the time between two attempts of `quartet status --wait`.
+// waitPause is the time between two attempts of a command with --wait.
 const waitPause = 500 * time.Millisecond
 
 // refusals has the texts of the errors that only other credentials or TLS flags can cure. gRPC reports a failed
@@ -26,36 +27,44 @@ var refusals = []string{
 	"remote error: tls: bad certificate", "remote error: tls: unknown certificate authority",
 }
 
-// awaitHealth repeats ask until the cluster is healthy, the limit has passed, or an error shows that waiting is useless.
-// It returns the overview of the last complete attempt, if that has one, and an error unless the cluster is healthy.
-// The limit does not interrupt the first attempt, so there is always a reason to report.
+// awaitHealth waits for the verdict Healthy, and returns what await does.
 func awaitHealth(ctx context.Context, limit time.Duration, ask func(context.Context) (*gatewaypb.Cluster, error)) (*gatewaypb.Cluster, error) {
+	last, err := await(ctx, limit, ask, func(_ context.Context, c *gatewaypb.Cluster) error {
+		if c.Verdict.Problem != "" {
+			return errors.New(c.Verdict.Problem)
+		}
+		return nil
+	})
+	if err != nil && (last != nil || !isRefusal(err)) {
+		err = fmt.Errorf("the cluster is not healthy after %v: %w", limit, err)
+	}
+	return last, err
+}
+
+// await repeats ask until check accepts the overview, the limit has passed, or an error shows that waiting is useless.
+// It returns the overview of the last complete attempt, if that has one, and the error of that attempt.
+// The limit does not interrupt the first attempt, so there is always a reason to report.
+func await(ctx context.Context, limit time.Duration, ask func(context.Context) (*gatewaypb.Cluster, error),
+	check func(context.Context, *gatewaypb.Cluster) error,
+) (last *gatewaypb.Cluster, err error) {
 	// Unlike a deadline, a cancellation is not sent to the gateway, which would report the daemons as down just before it.
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer time.AfterFunc(limit, cancel).Stop()
-	last, err := ask(ctx)
-	for {
-		if err == nil {
-			problem := judgeHealth(last).problem
-			if problem == "" {
-				return last, nil
-			}
-			err = errors.New(problem)
-		} else if isRefusal(err) {
-			return nil, err
+	for attempt := ctx; ; attempt = waiting {
+		c, reason := ask(attempt)
+		refused := reason != nil && isRefusal(reason)
+		if reason == nil {
+			reason = check(attempt, c)
 		}
-		if clock.Sleep(waiting, waitPause) != nil {
-			break
+		if err != nil && waiting.Err() != nil {
+			return last, err
 		}
-		next, nextErr := ask(waiting)
-		if waiting.Err() != nil {
-			break
+		last, err = c, reason
+		if err == nil || refused || errors.Is(err, diagnosis.ErrNever) || clock.Sleep(waiting, waitPause) != nil {
+			return last, err
 		}
-		last = next
-		err = nextErr
 	}
-	return last, fmt.Errorf("the cluster is not healthy after %v: %w", limit, err)
 }
 
 // isRefusal reports whether an endpoint has rejected the client's flags, or is not a gateway of Quartet.

@@ -15,7 +15,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 // healthyCluster returns the overview of three members and one gateway. m1 leads, and is the primary lessor.
@@ -23,9 +25,16 @@ func healthyCluster() *gatewaypb.Cluster {
 	c := &gatewaypb.Cluster{Term: 4, Gateways: []*gatewaypb.Gateway{{Name: "g1", Member: "m1"}}}
 	for i, role := range []string{"leader", "follower", "follower"} {
 		c.Members = append(c.Members, &gatewaypb.Member{
-			Name: fmt.Sprint("m", i+1), Role: role, Term: 4, Commit: 5000, Engine: "pebble", Lessor: i == 0, RaftRunning: true,
+			Id: fmt.Sprint(i + 1), Name: fmt.Sprint("m", i+1), Role: role, Term: 4, Commit: 5000, Applied: 5000, Engine: "pebble", Lessor: i == 0, RaftRunning: true,
 		})
 	}
+	return c
+}
+
+// judged completes the overview of an older release, as a survey does.
+func judged(c *gatewaypb.Cluster) *gatewaypb.Cluster {
+	c.Findings = gatewayd.Findings(c)
+	c.Verdict = diagnosis.Judge(c)
 	return c
 }
 
@@ -54,8 +63,8 @@ func TestVerdictOnEachState(t *testing.T) {
 		"scrub":           {func(c *overview) { c.Members[1].Scrubbing = true }, healthy},
 		"mixed releases":  {func(c *overview) { c.Members[1].Release = "0.7.0" }, healthy},
 		"ready learner":   {func(c *overview) { c.Members[1].Role = "learner" }, healthy},
-		"busy store":      {func(c *overview) { c.Members[1].Behind = healthyLagMax }, healthy},
-		"busy log":        {func(c *overview) { c.Members[1].Commit -= healthyLagMax }, healthy},
+		"busy store":      {func(c *overview) { c.Members[1].Behind = diagnosis.LagMax }, healthy},
+		"busy log":        {func(c *overview) { c.Members[1].Commit -= diagnosis.LagMax }, healthy},
 		"recent backup":   {finds("info", "backup"), healthy},
 		"late backup":     {finds("ticket", "backup"), advisory},
 		"warning":         {func(c *overview) { c.Members[1].Warning = "has no TLS" }, advisory},
@@ -69,24 +78,31 @@ func TestVerdictOnEachState(t *testing.T) {
 		"unknown page":    {finds("page", "new"), failing},
 		"alarm":           {func(c *overview) { c.Alarms = []string{"NOSPACE"} }, failing},
 		"lessor outage":   {outage("leased", "l"), failing},
-		"lagging store":   {func(c *overview) { c.Members[1].Behind = healthyLagMax + 1 }, lagging},
-		"lagging log":     {func(c *overview) { c.Members[1].Commit -= healthyLagMax + 1 }, lagging},
+		"lagging store":   {func(c *overview) { c.Members[1].Behind = diagnosis.LagMax + 1 }, lagging},
+		"lagging log":     {func(c *overview) { c.Members[1].Commit -= diagnosis.LagMax + 1 }, lagging},
 		"older term":      {func(c *overview) { c.Members[1].Term-- }, lagging},
 		"newer term":      {func(c *overview) { c.Members[1].Term++ }, lagging},
 		"no log":          {func(c *overview) { c.Members[1].Commit = 0 }, "Degraded: member m2 has not started"},
 		"no store":        {func(c *overview) { c.Members[1].Engine = "" }, "Degraded: member m2 has not started"},
 		"no leader":       {func(c *overview) { c.Members[0].Role = "follower" }, "Degraded: no leader is elected"},
 		"no lessor":       {func(c *overview) { c.Members[0].Lessor = false }, "Degraded: no lessor is primary"},
-		"no gateway":      {func(c *overview) { c.Gateways = nil }, "Degraded: no gateway is registered"},
+		"follower without a leader": {func(c *overview) {
+			c.Members[1].Daemons = []*gatewaypb.Daemon{{Name: "consensusd", Trouble: "no leader"}}
+		}, "Degraded: member m2 is not ready (consensusd: no leader)"},
+		"former gateway of 0.8.0": {func(c *overview) {
+			outage("gatewayd", "g0")(c)
+			finds("ticket", "outage")(c)
+		}, advisory},
+		"no gateway": {func(c *overview) { c.Gateways = nil }, "Degraded: no gateway is registered"},
 		"new learner": {func(c *overview) {
 			c.Members[1].Role = "learner"
 			c.Members[1].Waits = "its log is behind"
-		}, "Degraded: member m2 is not ready"},
+		}, "Degraded: member m2 is not ready (its log is behind)"},
 	} {
 		c := healthyCluster()
 		state.change(c)
-		got := judgeHealth(c)
-		if got.line != state.want || (got.problem == "") != strings.HasPrefix(state.want, "Healthy") {
+		got := judged(c).Verdict
+		if verdictLine(c) != state.want || (got.Problem == "") != strings.HasPrefix(state.want, "Healthy") {
 			t.Errorf("%s: the verdict is %+v, want %q", name, got, state.want)
 		}
 	}
@@ -97,9 +113,10 @@ func TestWaitEndsWithTheLastCompleteAttempt(t *testing.T) {
 		cluster *gatewaypb.Cluster
 		err     error
 	}
-	healthy := attempt{cluster: healthyCluster()}
+	healthy := attempt{cluster: judged(healthyCluster())}
 	degraded := attempt{cluster: healthyCluster()}
 	degraded.cluster.Members[1].Trouble = "not responding"
+	judged(degraded.cluster)
 	down := attempt{err: errors.New("connection refused")}
 	for name, c := range map[string]struct {
 		attempts []attempt // any further attempt hangs

@@ -14,8 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
-	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -43,6 +43,9 @@ type surveyed struct {
 	err      error // set if cluster is nil
 	waits    bool  // err is the reason why the endpoint serves no clients yet
 	learner  bool  // err is only the refusal of the login, which a healthy learner shares with etcd
+	reported bool  // the last report has a finding about the endpoint
+	// rival says how the endpoint's quorum differs from that of another endpoint, or is "".
+	rival string
 }
 
 // newSurvey returns a survey of the endpoints in flags, which the caller must close.
@@ -75,12 +78,19 @@ func (e *surveyed) leaderless() bool {
 	return e.err != nil && !e.waits && strings.Contains(strings.ToLower(e.err.Error()), "no leader")
 }
 
-// subject names the endpoint in a finding.
+// subject names the endpoint in a check of the doctor.
 func (e *surveyed) subject() string { return keytext.HidePasswords("endpoint " + e.endpoint) }
 
-// ask returns the overview of the endpoint that knows most, with findings about the other endpoints. It fails only if
-// no endpoint returns an overview.
+// ask returns the overview of the endpoint that knows most, with findings about the other endpoints and the verdict on
+// all of them. It fails only if no endpoint returns an overview.
 func (s survey) ask(ctx context.Context) (*gatewaypb.Cluster, error) {
+	s.askAll(ctx)
+	s.findRivals(ctx)
+	return s.report()
+}
+
+// askAll replaces the response of each endpoint.
+func (s survey) askAll(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var asking sync.WaitGroup
@@ -93,7 +103,6 @@ func (s survey) ask(ctx context.Context) (*gatewaypb.Cluster, error) {
 		})
 	}
 	asking.Wait()
-	return s.report()
 }
 
 // ask replaces the endpoint's overview or its error. The error includes the reason of /health, which needs no login.
@@ -172,29 +181,22 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 		return cmp.Or(cmp.Compare(reachOf(a.cluster), reachOf(b.cluster)), cmp.Compare(runningMembers(a.cluster), runningMembers(b.cluster)))
 	})
 	c := best.cluster
-	found := slices.Clone(gatewayd.Findings(c))
+	found := diagnosis.List(c.Findings)
 	if c.Advice != "" {
-		advice := s.adapt(c)
+		c.Advice = s.adapt(c)
 		for _, f := range found {
-			if f.Remedy == c.Advice {
-				f.Remedy = advice
+			if diagnosis.NoQuorum.Is(f) {
+				f.Remedy = c.Advice
 			}
 		}
-		c.Advice = advice
 	}
 	for _, e := range s {
-		f := e.compare(best)
-		if f != nil {
-			f.Subject = e.subject()
-			f.Detail = keytext.HidePasswords(joinLines(f.Detail))
-			found = append(found, f)
-		}
+		kind, detail := e.compare(best)
+		e.reported = detail != ""
+		found.Add(kind, keytext.HidePasswords(e.endpoint), keytext.HidePasswords(joinLines(detail)))
 	}
-	order := []string{"page", "ticket", "warning", "info"}
-	slices.SortStableFunc(found, func(a, b *gatewaypb.Finding) int {
-		return cmp.Compare(slices.Index(order, a.Severity), slices.Index(order, b.Severity))
-	})
-	c.Findings = found
+	c.Findings = found.Sorted()
+	c.Verdict = diagnosis.Judge(c)
 	return c, nil
 }
 
@@ -214,41 +216,38 @@ func (s survey) adapt(c *gatewaypb.Cluster) string {
 	return advice
 }
 
-// compare returns a finding without a subject if e fails in a way that the overview of best does not show, or else nil.
-// An endpoint without a leader may be unable to name its history, so its remedy does not promise that it catches up.
-func (e *surveyed) compare(best *surveyed) *gatewaypb.Finding {
-	cutOff := &gatewaypb.Finding{
-		Severity: "ticket", Kind: "endpoint", Detail: "is cut off from the quorum, which " + best.endpoint + " reaches",
-		Remedy: "check the network between this endpoint and the members, and then its log; its clients can use the other endpoints",
-	}
+// compare returns the kind and the detail of a finding if e fails in a way that the overview of best does not show. Otherwise
+// the detail is "". An endpoint without a leader may be unable to name its history, so its remedy does not promise that it catches up.
+func (e *surveyed) compare(best *surveyed) (kind diagnosis.Kind, detail string) {
 	quorum := reachOf(best.cluster) > reachesNoLeader
 	switch {
 	case e.learner: // the overview of best has its state
-		return nil
-	case quorum && e.leaderless(): // a login needs a quorum
-		return cutOff
-	case e.cluster == nil:
-		return &gatewaypb.Finding{Severity: "ticket", Kind: "endpoint", Detail: e.err.Error(), Remedy: e.remedy()}
-	case e.cluster.Id != best.cluster.Id || historyOf(e.cluster).Differs(historyOf(best.cluster)):
-		return &gatewaypb.Finding{
-			Severity: "page", Kind: "history",
-			Detail: fmt.Sprintf("serves a different history (cluster %s, history %v) than %s (cluster %s, history %v), which this report describes",
-				e.cluster.Id, historyOf(e.cluster), best.endpoint, best.cluster.Id, historyOf(best.cluster)),
-			Remedy: "check that all endpoints are meant to be one cluster; if so, keep all data directories, send all clients to one side, " +
-				`and follow "Two histories" in docs/troubleshooting.md`,
-		}
+		return kind, ""
+	case e.cluster == nil && (!quorum || !e.leaderless()): // a login needs a quorum
+		return diagnosis.EndpointFails.With(e.remedy()), e.err.Error()
+	case e.cluster != nil && !sameHistory(e.cluster, best.cluster):
+		return diagnosis.OtherCluster, fmt.Sprintf("serves a different history (cluster %s, history %v) than %s (cluster %s, history %v), which this report describes",
+			e.cluster.Id, historyOf(e.cluster), best.endpoint, best.cluster.Id, historyOf(best.cluster))
+	case e.rival != "":
+		return diagnosis.TwoQuorums, e.rival
 	case !quorum:
-		return nil
-	case reachOf(e.cluster) == reachesNoLeader:
-		return cutOff
+		return kind, ""
+	case e.cluster == nil || reachOf(e.cluster) == reachesNoLeader:
+		return diagnosis.EndpointCutOff, "is cut off from the quorum, which " + best.endpoint + " reaches"
 	}
 	for _, f := range e.cluster.Findings {
 		known := slices.ContainsFunc(best.cluster.Findings, func(o *gatewaypb.Finding) bool { return o.Kind == f.Kind && o.Subject == f.Subject })
-		if f.Severity == "page" && !known {
-			return &gatewaypb.Finding{Severity: "page", Kind: f.Kind, Detail: f.Subject + ": " + f.Detail, Remedy: f.Remedy}
+		if f.Severity == diagnosis.Page && !known {
+			kind = diagnosis.KindOf(f).With(f.Remedy)
+			kind.Subject = diagnosis.EndpointFails.Subject
+			return kind, f.Subject + ": " + f.Detail
 		}
 	}
-	return nil
+	return kind, ""
+}
+
+func sameHistory(a, b *gatewaypb.Cluster) bool {
+	return a.Id == b.Id && !historyOf(a).Differs(historyOf(b))
 }
 
 func historyOf(c *gatewaypb.Cluster) logid.History {
@@ -266,13 +265,11 @@ const (
 
 // reachOf returns the reach of the gateway that made an overview. Releases up to 0.6.0 send only the advice.
 func reachOf(c *gatewaypb.Cluster) reach {
-	has := func(kinds ...string) bool {
-		return slices.ContainsFunc(c.Findings, func(f *gatewaypb.Finding) bool { return slices.Contains(kinds, f.Kind) })
-	}
+	found := diagnosis.List(c.Findings)
 	switch {
-	case c.Advice != "" || has("quorum", "leader"):
+	case c.Advice != "" || found.Has(diagnosis.NoQuorum, diagnosis.NoLeader):
 		return reachesNoLeader
-	case has("stores", "reads"):
+	case found.Has(diagnosis.NoStore, diagnosis.ReadsFail):
 		return reachesLeader
 	default:
 		return reachesData

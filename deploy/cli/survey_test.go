@@ -129,9 +129,9 @@ func TestEndpointThatCannotLogInWithoutALeaderIsCutOff(t *testing.T) {
 	// After a cut in one direction, the member still knows its leader, and only the read fails.
 	for _, reason := range []string{"RAFT NO LEADER", "RANGE ERROR:rpc error: code = Unavailable desc = etcdserver: no leader"} {
 		other := unhealthyEndpoint(t, reason)
-		f := other.compare(serving)
-		if strings.Contains(other.err.Error(), "--cacert") || !strings.Contains(f.GetDetail(), "is cut off") {
-			t.Errorf("the error is %v, and the finding %v", other.err, f)
+		_, detail := other.compare(serving)
+		if strings.Contains(other.err.Error(), "--cacert") || !strings.Contains(detail, "is cut off") {
+			t.Errorf("the error is %v, and the finding %q", other.err, detail)
 		}
 	}
 }
@@ -163,10 +163,10 @@ func TestLearnerThatRefusesTheLoginIsNoFailure(t *testing.T) {
 		Endpoints: []string{learner}, Username: "root", Password: "secret", DialTimeout: askMax, Logger: zap.NewNop(),
 	}}
 	e.ask(t.Context())
-	f := e.compare(&surveyed{cluster: overviewOf("a", 1, 7, 3).cluster})
+	_, detail := e.compare(&surveyed{cluster: overviewOf("a", 1, 7, 3).cluster})
 	found, _ := e.check(t.Context())
-	if f != nil || found[0].Wrong {
-		t.Errorf("status finds %v, and doctor %+v", f, found)
+	if detail != "" || found[0].Wrong {
+		t.Errorf("status finds %q, and doctor %+v", detail, found)
 	}
 }
 
@@ -196,9 +196,9 @@ func TestWaitingEndpointDoesNotBlameTheFlags(t *testing.T) {
 	defer waiting.Close()
 	e := &surveyed{endpoint: "new", config: clientv3.Config{Endpoints: []string{waiting.URL}}}
 	e.ask(t.Context())
-	f := e.compare(&surveyed{cluster: overviewOf("a", 1, 7, 2).cluster})
-	if !strings.Contains(f.GetDetail(), "joining") || !strings.HasPrefix(f.GetRemedy(), "keep it running") {
-		t.Errorf("the finding is %v", f)
+	kind, detail := e.compare(&surveyed{cluster: overviewOf("a", 1, 7, 2).cluster})
+	if !strings.Contains(detail, "joining") || !strings.HasPrefix(kind.Remedy, "keep it running") {
+		t.Errorf("the finding is %q, with the remedy %q", detail, kind.Remedy)
 	}
 }
 
@@ -236,7 +236,7 @@ func TestForcedRecoveryThatRelease070AdvisesIsNotPrinted(t *testing.T) {
 func TestRowsThatAreOKHaveNoAdvice(t *testing.T) {
 	c := overviewOf("a", 1, 7, 3).cluster
 	for ; len(c.Members) > 0; c.Members = c.Members[1:] {
-		for _, f := range judgeCluster(c) {
+		for _, f := range judgeCluster(judged(c)) {
 			if !f.Wrong && !f.Warning && f.Remedy != "" {
 				t.Errorf("%d members: %+v", len(c.Members), f)
 			}

@@ -90,8 +90,12 @@ type Cluster struct {
 	// Findings is sorted by severity, the worst first. Releases up to 0.6.0 send none.
 	Findings []*Finding `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
 	// Epoch and history identify the history that the gateway follows. Each is 0 if it is unknown, and in releases up to 0.7.0.
-	Epoch         uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	History       uint64 `protobuf:"fixed64,16,opt,name=history,proto3" json:"history,omitempty"`
+	Epoch   uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	History uint64 `protobuf:"fixed64,16,opt,name=history,proto3" json:"history,omitempty"`
+	// Leadership is the random ID that the leader of the term has drawn, or 0 if it is unknown. Releases up to 0.8.0 send
+	// neither this field nor the next.
+	Leadership    uint64   `protobuf:"fixed64,17,opt,name=leadership,proto3" json:"leadership,omitempty"`
+	Verdict       *Verdict `protobuf:"bytes,18,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,25 +242,113 @@ func (x *Cluster) GetHistory() uint64 {
 	return 0
 }
 
+func (x *Cluster) GetLeadership() uint64 {
+	if x != nil {
+		return x.Leadership
+	}
+	return 0
+}
+
+func (x *Cluster) GetVerdict() *Verdict {
+	if x != nil {
+		return x.Verdict
+	}
+	return nil
+}
+
+// Verdict is the health of the cluster. It is displayed as "state: summary".
+type Verdict struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// State is Healthy, Degraded or Failing.
+	State   string `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
+	Summary string `protobuf:"bytes,2,opt,name=summary,proto3" json:"summary,omitempty"`
+	// Problem is the worst reason why the cluster is not healthy.
+	Problem string `protobuf:"bytes,3,opt,name=problem,proto3" json:"problem,omitempty"`
+	// Redundancy is a sentence on how many voters may stop. It is empty if the state is Failing.
+	Redundancy    string `protobuf:"bytes,4,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Verdict) Reset() {
+	*x = Verdict{}
+	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Verdict) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Verdict) ProtoMessage() {}
+
+func (x *Verdict) ProtoReflect() protoreflect.Message {
+	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Verdict.ProtoReflect.Descriptor instead.
+func (*Verdict) Descriptor() ([]byte, []int) {
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Verdict) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *Verdict) GetSummary() string {
+	if x != nil {
+		return x.Summary
+	}
+	return ""
+}
+
+func (x *Verdict) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *Verdict) GetRedundancy() string {
+	if x != nil {
+		return x.Redundancy
+	}
+	return ""
+}
+
 // Finding is one fact about the cluster's health.
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Severity is page if requests fail, ticket if the cluster has lost redundancy or will stop by itself,
 	// warning for a risk in the configuration, and otherwise info.
 	Severity string `protobuf:"bytes,1,opt,name=severity,proto3" json:"severity,omitempty"`
-	// Kind is one word that classifies the finding.
+	// Kind is one word that classifies the finding. Findings with different names can share it.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Subject names the affected part, such as "member m1".
-	Subject       string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
-	Detail        string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
-	Remedy        string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
+	Detail  string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
+	Remedy  string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// Name identifies the finding's row in the catalogue of package diagnosis. Releases up to 0.8.0 send none.
+	Name          string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +360,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[2]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +373,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{2}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Finding) GetSeverity() string {
@@ -319,6 +411,13 @@ func (x *Finding) GetRemedy() string {
 	return ""
 }
 
+func (x *Finding) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // Outage is a failed process that belongs to no member, or the lack of a primary lessor.
 type Outage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -334,7 +433,7 @@ type Outage struct {
 
 func (x *Outage) Reset() {
 	*x = Outage{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -346,7 +445,7 @@ func (x *Outage) String() string {
 func (*Outage) ProtoMessage() {}
 
 func (x *Outage) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[3]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -359,7 +458,7 @@ func (x *Outage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outage.ProtoReflect.Descriptor instead.
 func (*Outage) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{3}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Outage) GetProcess() string {
@@ -443,7 +542,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +554,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[4]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +567,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{4}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Member) GetId() string {
@@ -690,7 +789,7 @@ type Daemon struct {
 
 func (x *Daemon) Reset() {
 	*x = Daemon{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +801,7 @@ func (x *Daemon) String() string {
 func (*Daemon) ProtoMessage() {}
 
 func (x *Daemon) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[5]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +814,7 @@ func (x *Daemon) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Daemon.ProtoReflect.Descriptor instead.
 func (*Daemon) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{5}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Daemon) GetName() string {
@@ -771,7 +870,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_gatewaypb_gateway_proto_msgTypes[6]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +882,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_gatewaypb_gateway_proto_msgTypes[6]
+	mi := &file_gatewaypb_gateway_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +895,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{6}
+	return file_gatewaypb_gateway_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Gateway) GetName() string {
@@ -877,7 +976,7 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\n" +
 	"GetRequest\x12\x1f\n" +
 	"\vallow_stale\x18\x01 \x01(\bR\n" +
-	"allowStale\"\xad\x04\n" +
+	"allowStale\"\x84\x05\n" +
 	"\aCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1a\n" +
@@ -895,13 +994,25 @@ const file_gatewaypb_gateway_proto_rawDesc = "" +
 	"\x13certificates_expire\x18\r \x01(\x03R\x12certificatesExpire\x127\n" +
 	"\bfindings\x18\x0e \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x14\n" +
 	"\x05epoch\x18\x0f \x01(\x04R\x05epoch\x12\x18\n" +
-	"\ahistory\x18\x10 \x01(\x06R\ahistory\"\x83\x01\n" +
+	"\ahistory\x18\x10 \x01(\x06R\ahistory\x12\x1e\n" +
+	"\n" +
+	"leadership\x18\x11 \x01(\x06R\n" +
+	"leadership\x125\n" +
+	"\averdict\x18\x12 \x01(\v2\x1b.quartet.gateway.v1.VerdictR\averdict\"s\n" +
+	"\aVerdict\x12\x14\n" +
+	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
+	"\asummary\x18\x02 \x01(\tR\asummary\x12\x18\n" +
+	"\aproblem\x18\x03 \x01(\tR\aproblem\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x04 \x01(\tR\n" +
+	"redundancy\"\x97\x01\n" +
 	"\aFinding\x12\x1a\n" +
 	"\bseverity\x18\x01 \x01(\tR\bseverity\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
 	"\asubject\x18\x03 \x01(\tR\asubject\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x16\n" +
-	"\x06remedy\x18\x05 \x01(\tR\x06remedy\"N\n" +
+	"\x06remedy\x18\x05 \x01(\tR\x06remedy\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\"N\n" +
 	"\x06Outage\x12\x18\n" +
 	"\aprocess\x18\x01 \x01(\tR\aprocess\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -976,31 +1087,33 @@ func file_gatewaypb_gateway_proto_rawDescGZIP() []byte {
 	return file_gatewaypb_gateway_proto_rawDescData
 }
 
-var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_gatewaypb_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_gatewaypb_gateway_proto_goTypes = []any{
 	(*GetRequest)(nil),  // 0: quartet.gateway.v1.GetRequest
 	(*Cluster)(nil),     // 1: quartet.gateway.v1.Cluster
-	(*Finding)(nil),     // 2: quartet.gateway.v1.Finding
-	(*Outage)(nil),      // 3: quartet.gateway.v1.Outage
-	(*Member)(nil),      // 4: quartet.gateway.v1.Member
-	(*Daemon)(nil),      // 5: quartet.gateway.v1.Daemon
-	(*Gateway)(nil),     // 6: quartet.gateway.v1.Gateway
-	(*GatewayLoad)(nil), // 7: quartet.gateway.v1.GatewayLoad
+	(*Verdict)(nil),     // 2: quartet.gateway.v1.Verdict
+	(*Finding)(nil),     // 3: quartet.gateway.v1.Finding
+	(*Outage)(nil),      // 4: quartet.gateway.v1.Outage
+	(*Member)(nil),      // 5: quartet.gateway.v1.Member
+	(*Daemon)(nil),      // 6: quartet.gateway.v1.Daemon
+	(*Gateway)(nil),     // 7: quartet.gateway.v1.Gateway
+	(*GatewayLoad)(nil), // 8: quartet.gateway.v1.GatewayLoad
 }
 var file_gatewaypb_gateway_proto_depIdxs = []int32{
-	4, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
-	6, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
-	3, // 2: quartet.gateway.v1.Cluster.outages:type_name -> quartet.gateway.v1.Outage
-	2, // 3: quartet.gateway.v1.Cluster.findings:type_name -> quartet.gateway.v1.Finding
-	5, // 4: quartet.gateway.v1.Member.daemons:type_name -> quartet.gateway.v1.Daemon
-	7, // 5: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
-	0, // 6: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
-	1, // 7: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
-	7, // [7:8] is the sub-list for method output_type
-	6, // [6:7] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	5, // 0: quartet.gateway.v1.Cluster.members:type_name -> quartet.gateway.v1.Member
+	7, // 1: quartet.gateway.v1.Cluster.gateways:type_name -> quartet.gateway.v1.Gateway
+	4, // 2: quartet.gateway.v1.Cluster.outages:type_name -> quartet.gateway.v1.Outage
+	3, // 3: quartet.gateway.v1.Cluster.findings:type_name -> quartet.gateway.v1.Finding
+	2, // 4: quartet.gateway.v1.Cluster.verdict:type_name -> quartet.gateway.v1.Verdict
+	6, // 5: quartet.gateway.v1.Member.daemons:type_name -> quartet.gateway.v1.Daemon
+	8, // 6: quartet.gateway.v1.Gateway.load:type_name -> quartet.gateway.v1.GatewayLoad
+	0, // 7: quartet.gateway.v1.Overview.Get:input_type -> quartet.gateway.v1.GetRequest
+	1, // 8: quartet.gateway.v1.Overview.Get:output_type -> quartet.gateway.v1.Cluster
+	8, // [8:9] is the sub-list for method output_type
+	7, // [7:8] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_gatewaypb_gateway_proto_init() }
@@ -1015,7 +1128,7 @@ func file_gatewaypb_gateway_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_gatewaypb_gateway_proto_rawDesc), len(file_gatewaypb_gateway_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -54,6 +54,12 @@ func (v View) Member(id uint64) (Member, bool) {
 	return Member{}, false
 }
 
+// Leadership returns the random ID that the leader of Term has drawn, or 0 if it is unknown.
+func (v View) Leadership() uint64 {
+	first, _ := v.log.Last()
+	return v.log.Identify(logid.ID{Index: first, Term: v.Term}).Leadership
+}
+
 // Led tells whether a leader is known whose consensusd is reachable.
 func (v View) Led() bool {
 	m, ok := v.Member(v.Leader)

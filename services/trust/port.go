@@ -8,13 +8,13 @@ import (
 	"log/slog"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/socket"
 )
 
@@ -123,7 +123,7 @@ func (p *Port) recentRefusal() error {
 }
 
 // findings collects the findings about ports.
-type findings []*gatewaypb.Finding
+type findings struct{ diagnosis.List }
 
 // add appends a finding unless cause is nil. refuses says whether new connections fail. Only a client port pages, because
 // the cluster serves without one member.
@@ -131,14 +131,14 @@ func (all *findings) add(kind socket.Kind, refuses bool, cause error, remedy str
 	if cause == nil || kind == socket.Metrics {
 		return
 	}
-	f := &gatewaypb.Finding{Severity: "ticket", Kind: "port", Subject: kind.String() + " port", Detail: strings.ToValidUTF8(cause.Error(), "?"), Remedy: remedy}
+	finding, detail := diagnosis.PortFaulty, cause.Error()
 	if refuses {
-		f.Detail = "new connections fail: " + f.Detail
+		detail = "new connections fail: " + detail
 	}
 	if refuses && kind == socket.Client {
-		f.Severity = "page"
+		finding = diagnosis.ClientPortRefuses
 	}
-	*all = append(*all, f)
+	all.Add(finding.With(remedy), kind.String(), detail)
 }
 
 // Findings returns why the client and peer ports of the process turn away new connections, or will after a restart. It
@@ -153,7 +153,7 @@ func Findings() []*gatewaypb.Finding {
 	for p := range ports.Range {
 		p.(*Port).examine(&all)
 	}
-	return all
+	return all.List
 }
 
 // examine reads the port's files, and adds a finding for each fault.

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/errs"
 )
 
@@ -73,15 +73,11 @@ func (b *Budget) refusedWithin(d time.Duration) bool {
 }
 
 // Findings returns a finding if the gateway has recently refused or disconnected a client.
-func (b *Budget) Findings() []*gatewaypb.Finding {
-	if !b.refusedWithin(findingTime) {
-		return nil
+func (b *Budget) Findings() (found diagnosis.List) {
+	if b.refusedWithin(findingTime) {
+		found.Add(diagnosis.MemoryShort, "", "is short, so the gateway refuses requests or disconnects stalled clients")
 	}
-	return []*gatewaypb.Finding{{
-		Severity: "ticket", Kind: "memory", Subject: "memory",
-		Detail: "is short, so the gateway refuses requests or disconnects stalled clients",
-		Remedy: "raise the container's memory limit or --memory-budget, or add gateways; the gateway's log names the limit and the clients",
-	}}
+	return found
 }
 
 // persist calls admit with the mutex of the Budget until it succeeds, or refuses the call when the patience of its method has

@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -115,7 +116,7 @@ func (h *Checks) LacksStores(ctx context.Context) bool {
 // Cause implements httpapi.Checker. It omits the findings about ports, which fail no probe and name files.
 func (h *Checks) Cause(ctx context.Context) string {
 	for _, f := range h.Overview.Recent(ctx).GetFindings() {
-		if f.Severity == "page" && f.Kind != "port" {
+		if f.Severity == diagnosis.Page && !diagnosis.ClientPortRefuses.Is(f) {
 			return "; " + f.Subject + ": " + f.Detail
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"math"
 	"runtime"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -132,7 +131,7 @@ func (m Sources) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// sendFindings merges the findings with equal labels, because a duplicate series would fail the scrape.
+// sendFindings merges the findings and the outages with equal labels, because a duplicate series would fail the scrape.
 func (out memberSamples) sendFindings(c *gatewaypb.Cluster) {
 	counts := map[[3]string]float64{}
 	for _, f := range c.GetFindings() {
@@ -140,10 +139,13 @@ func (out memberSamples) sendFindings(c *gatewaypb.Cluster) {
 	}
 	for labels, count := range counts {
 		out.send(finding, count, labels[:]...)
-		if labels[1] == "outage" {
-			process, name, _ := strings.Cut(labels[2], " ")
-			out.send(outage, 1, process, name)
-		}
+	}
+	outages := map[[2]string]bool{}
+	for _, o := range c.GetOutages() {
+		outages[[2]string{o.Process, o.Name}] = true
+	}
+	for labels := range outages {
+		out.send(outage, 1, labels[:]...)
 	}
 }
 

@@ -91,17 +91,19 @@ func TestRemedyFitsTheTrouble(t *testing.T) {
 		"fenced":          {func(a *answers) { a.kept.Fenced = "corrupt" }, "ticket", "keep"},
 		"waiting store":   {func(a *answers) { a.kept.Waiting = "no room" }, "ticket", "keep"},
 		"stalled disk":    {func(a *answers) { a.ordered.SlowestWrite = int64(time.Minute) }, "ticket", "check that disk"},
-		"detached store":  {func(a *answers) { a.ordered.StoreMissing = true }, "ticket", "read the log of stored"},
-		"cut-off lessor":  {func(a *answers) { a.lent.Leaderless = true }, "ticket", "read the log of leased"},
-		"detached lessor": {func(a *answers) { a.lent.StoreLost = true }, "ticket", "read the log of leased"},
-		"behind":          {func(a *answers) { a.ejected = true }, "ticket", "let it catch up"},
+		"detached store":  {func(a *answers) { a.ordered.StoreMissing = true }, "ticket", "read the log"},
+		"cut-off lessor":  {func(a *answers) { a.lent.Leaderless = true }, "ticket", "read the log"},
+		"detached lessor": {func(a *answers) { a.lent.StoreLost = true }, "ticket", "read the log"},
+		"behind":          {func(a *answers) { a.ejected = true }, "ticket", "let the store catch up"},
 		"NOSPACE":         {func(a *answers) { a.kept.Alarms = []*storepb.Alarm{{Type: 1}} }, "page", "raise the quota"},
 		"CORRUPT":         {func(a *answers) { a.kept.Alarms = []*storepb.Alarm{{Type: 2}} }, "page", "keep"},
 	} {
 		a := answers{ordered: &consensuspb.Status{Leader: 1}, kept: &storepb.Status{}, lent: &leasepb.Status{}}
 		c.change(&a)
 		view, _ := votersIn("r")
-		found := Judge(summarize(view, []answers{a}))
+		var all findings
+		summarize(view, []answers{a}, &all)
+		found := all.List
 		if len(found) != 1 || found[0].Severity != c.severity || !strings.HasPrefix(found[0].Remedy, c.want) || destructive.MatchString(found[0].Remedy) {
 			t.Errorf("%s: the findings are %v, want a %s whose remedy begins with %q", name, found, c.severity, c.want)
 		}

@@ -8,12 +8,20 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
+
+func backupFindings(file string) diagnosis.List {
+	var all findings
+	all.addBackup(file)
+	return all.List
+}
 
 func TestBackupFindings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &Server{BackupFile: filepath.Join(t.TempDir(), "status")}
-		if s.backupFindings() != nil || new(Server).backupFindings() != nil {
+		file := filepath.Join(t.TempDir(), "status")
+		if backupFindings(file) != nil || backupFindings("") != nil {
 			t.Error("a cluster without a backup has a finding")
 		}
 		now := time.Now().Unix()
@@ -26,17 +34,16 @@ func TestBackupFindings(t *testing.T) {
 			{fmt.Sprintln(now), "ticket", "none has completed"},
 			{"text", "ticket", "none has completed"},
 		} {
-			err := os.WriteFile(s.BackupFile, []byte(test.text), 0o600)
+			err := os.WriteFile(file, []byte(test.text), 0o600)
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := s.backupFindings()[0]
+			got := backupFindings(file)[0]
 			if got.Severity != test.severity || !strings.Contains(got.Detail, test.detail) || (got.Remedy == "") != (test.severity == "info") {
 				t.Errorf("for %+v, got %v", test, got)
 			}
 		}
-		s.BackupFile = t.TempDir()
-		got := s.backupFindings()[0]
+		got := backupFindings(t.TempDir())[0]
 		if got.Severity != "ticket" || !strings.Contains(got.Detail, "is a directory") {
 			t.Errorf("for an unreadable file, got %v", got)
 		}

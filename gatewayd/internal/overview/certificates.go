@@ -9,6 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 // expiryNotice is how long a certificate is reported before it expires, as in the alert QuartetCertificateExpires.
@@ -24,7 +25,7 @@ func (all *findings) addPorts(c *gatewaypb.Cluster, daemons []answers, gateways 
 			key := f.Subject + f.Detail
 			if !slices.Contains(holders[key], holder) {
 				holders[key] = append(holders[key], holder)
-				all.add(f.Severity, f.Kind, f.Subject+" of "+holder, f.Detail, oneLine(f.Remedy))
+				all.Forward(f, f.Subject+" of "+holder, f.Detail)
 			}
 		}
 	}
@@ -39,9 +40,9 @@ func (all *findings) addPorts(c *gatewaypb.Cluster, daemons []answers, gateways 
 	add("this gateway", slices.DeleteFunc(local, func(f *gatewaypb.Finding) bool { return holders[f.Subject+f.Detail] != nil }))
 }
 
-// reportCertificates sets c.CertificatesExpire, and warns of each certificate that expires soon. A gateway's warning
-// goes to its member. all has the responses of c.Members.
-func reportCertificates(c *gatewaypb.Cluster, all []answers, gateways map[string]*storepb.GatewayState) {
+// addCertificates sets c.CertificatesExpire, and reports each certificate that expires soon, also in the warning of its
+// member. A gateway's certificate counts for the member to which it is bound. daemons has the responses of c.Members.
+func (all *findings) addCertificates(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState) {
 	for i, m := range c.Members {
 		reported := map[string]bool{} // daemons share files
 		report := func(holder string, expiries map[string]int64) {
@@ -52,12 +53,13 @@ func reportCertificates(c *gatewaypb.Cluster, all []answers, gateways map[string
 				if time.Until(end) < expiryNotice && !reported[text] {
 					reported[text] = true
 					addWarning(m, oneLine(text+holder))
+					all.Add(diagnosis.CertificateExpires, cmp.Or(m.Name, m.Id), text+holder)
 				}
 			}
 		}
-		report("", all[i].ordered.GetCertificates())
-		report(" (at stored)", all[i].kept.GetCertificates())
-		report(" (at leased)", all[i].lent.GetCertificates())
+		report("", daemons[i].ordered.GetCertificates())
+		report(" (at stored)", daemons[i].kept.GetCertificates())
+		report(" (at leased)", daemons[i].lent.GetCertificates())
 		for _, g := range c.Gateways {
 			if g.Member == cmp.Or(m.Name, m.Id) {
 				report(" (at gateway "+g.Name+")", gateways[g.Name].GetCertificates())

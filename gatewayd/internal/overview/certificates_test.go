@@ -29,7 +29,7 @@ func TestEachFindingAboutAPortNamesItsProcessOnce(t *testing.T) {
 		about("a", "c", "e", "e"),
 	)
 	var got []string
-	for _, f := range found {
+	for _, f := range found.List {
 		got = append(got, f.Subject+": "+f.Detail)
 	}
 	want := []string{"port of m1: a", "port of m1: b", "port of m2: a", "port of gateway g: c", "port of this gateway: e"}

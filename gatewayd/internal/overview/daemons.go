@@ -8,11 +8,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
-
-// lagEntriesMin is the distance from the commit index at which a daemon counts as lagging. The daemons respond at
-// different moments, so healthy daemons under load differ by some entries.
-const lagEntriesMin = 1000
 
 // daemons returns the state of each daemon of m. commit is the highest commit index of all members.
 func daemons(m *gatewaypb.Member, a answers, commit uint64) []*gatewaypb.Daemon {
@@ -68,7 +65,7 @@ func storeTrouble(m *gatewaypb.Member, a answers) string {
 		return a.kept.Activity
 	case a.kept.GetFilling() || a.kept.GetTransfer() != "":
 		return "receiving a state transfer"
-	case m.Behind >= lagEntriesMin:
+	case m.Behind > diagnosis.LagMax:
 		return lag(m.Behind)
 	case a.ordered.GetStoreMissing():
 		return "does not follow its consensusd"
@@ -91,7 +88,7 @@ func lessorTrouble(a answers) string {
 }
 
 func lag(entries uint64) string {
-	if entries < lagEntriesMin {
+	if entries <= diagnosis.LagMax {
 		return ""
 	}
 	return fmt.Sprintf("%d entries behind", entries)

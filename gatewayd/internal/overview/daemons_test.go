@@ -10,18 +10,19 @@ import (
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 func TestEachDaemonHasItsOwnStateAndRelease(t *testing.T) {
 	const commit = 5000
 	for want, change := range map[string]func(*gatewaypb.Member, *answers){
-		"c, s, l":                          func(m *gatewaypb.Member, _ *answers) { m.Behind = lagEntriesMin - 1 },
+		"c, s, l":                          func(m *gatewaypb.Member, _ *answers) { m.Behind = diagnosis.LagMax },
 		"c, c, c":                          func(m *gatewaypb.Member, _ *answers) { m.Compact = true },
 		"down, s, l":                       func(_ *gatewaypb.Member, a *answers) { a.ordered = nil },
 		"c, down, l":                       func(m *gatewaypb.Member, a *answers) { a.kept = nil; m.Behind = commit },
 		"c, s, down":                       func(_ *gatewaypb.Member, a *answers) { a.lent = nil },
-		"c 1000 entries behind, s, l":      func(m *gatewaypb.Member, _ *answers) { m.Commit -= lagEntriesMin },
-		"c, s 1000 entries behind, l":      func(m *gatewaypb.Member, _ *answers) { m.Behind = lagEntriesMin },
+		"c 1001 entries behind, s, l":      func(m *gatewaypb.Member, _ *answers) { m.Commit -= diagnosis.LagMax + 1 },
+		"c, s 1001 entries behind, l":      func(m *gatewaypb.Member, _ *answers) { m.Behind = diagnosis.LagMax + 1 },
 		"c cut off from the leader, s, l":  func(m *gatewaypb.Member, _ *answers) { m.Waits = "why" },
 		"c, s behind the log, l":           func(_ *gatewaypb.Member, a *answers) { a.ejected = true },
 		"c no leader, s, l":                func(_ *gatewaypb.Member, a *answers) { a.ejected = true; a.ordered.Leader = 0 },
@@ -50,7 +51,7 @@ func TestOnlyOneLessorIsPrimary(t *testing.T) {
 	view := cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1}}, {Member: &consensuspb.Member{Id: 2}}}}
 	successor := &leasepb.Status{MemberId: 2, Primary: true, Claim: 9}
 	for name, previous := range map[string]*leasepb.Status{"dead": nil, "relaying": successor, "deposed": {MemberId: 1, Primary: true, Claim: 5}} {
-		members := summarize(view, []answers{{lent: previous}, {lent: successor}}).Members
+		members := summarize(view, []answers{{lent: previous}, {lent: successor}}, &findings{}).Members
 		if members[0].Lessor || !members[1].Lessor {
 			t.Errorf("after a %s primary: %v", name, members)
 		}

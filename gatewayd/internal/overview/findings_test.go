@@ -33,11 +33,11 @@ func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
 	} {
 		a := answers{ordered: &consensuspb.Status{Leader: 1}, kept: &storepb.Status{QuotaBytes: 100}, lent: &leasepb.Status{}}
 		c.change(&a)
-		summary := summarize(cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1, Log: 1}}}}, []answers{a})
 		var found findings
+		summary := summarize(cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1, Log: 1}}}}, []answers{a}, &found)
 		found.addSpace(summary.Members[0], a)
 		var got []string
-		for _, f := range append(found, Judge(summary)...).sorted() {
+		for _, f := range found.Sorted() {
 			got = append(got, f.Severity+" "+f.Kind)
 		}
 		if !slices.Equal(got, c.want) {

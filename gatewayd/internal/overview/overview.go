@@ -25,6 +25,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/trust"
@@ -102,9 +103,9 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	asked.Go(func() { lessorErr = s.AwaitLessor(ctx) })
 	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
-	summary := summarize(view, all)
+	var found, ofMembers findings
+	summary := summarize(view, all, &ofMembers)
 	summary.Outages = outagesOf(reports.States)
-	var found findings
 	if readErr != nil {
 		summary.Advice = advice(view, all)
 		if summary.Advice != "" {
@@ -116,7 +117,6 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
 	}
 	found.addPorts(summary, all, reports.States, trust.Findings())
-	reportCertificates(summary, all, reports.States)
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)
 	}
@@ -130,14 +130,21 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	}
 	found.addOtherLeaders(view, s.Directory.OtherLeaders())
 	if s.Stalled() {
-		found.add("page", "session", "writes", NoOutcomes, "follow the other findings; without any, check this gateway's log and its network, and restart it")
+		found.Add(diagnosis.SessionStalled, "", NoOutcomes)
 	}
 	for _, g := range summary.Gateways {
 		g.Load = load.Totals(g.Name, reports.Loads[g.Name])
 		g.Release = reports.States[g.Name].GetRelease()
 		g.Nats = reports.States[g.Name].GetNats()
 	}
-	summary.Findings = slices.Concat(found, wiringFindings(view, all), Judge(summary), s.backupFindings()).sorted()
+	found.addWiring(view, all)
+	found.addOutages(summary)
+	found.List = append(found.List, ofMembers.List...)
+	found.addSettings(summary)
+	found.addCertificates(summary, all, reports.States) // it extends the members' warnings, which addSettings must not repeat
+	found.addBackup(s.BackupFile)
+	summary.Findings = found.Sorted()
+	summary.Verdict = diagnosis.Judge(summary)
 	return summary
 }
 
@@ -197,9 +204,11 @@ func (s *Server) staysEjected(ctx context.Context, member uint64) bool {
 	return s.Directory.View().StoreEjected(member)
 }
 
-// summarize returns the figures of the cluster and the state of each member. all has the responses of view.Members.
-func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
+// summarize returns the figures of the cluster and the state of each member, and adds the members' troubles and the alarms
+// to found. all has the responses of view.Members.
+func summarize(view cluster.View, all []answers, found *findings) *gatewaypb.Cluster {
 	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Epoch: uint64(view.Epoch), History: view.HistoryID, Collected: time.Now().Unix()}
+	c.Leadership = view.Leadership()
 	var commit uint64
 	var waits map[uint64]string
 	for _, a := range all {
@@ -216,6 +225,9 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 		names[v.Id] = cmp.Or(v.Name, hex(v.Id))
 		m := member(v.Member, all[i])
 		m.Role, m.Behind, m.Waits = role(v.Member, view.Leader), commit-min(commit, m.Applied), waits[v.Id]
+		problem, kind := trouble(v.Member, all[i])
+		m.Trouble, m.Remedy = problem, kind.Remedy
+		found.addMember(m, kind)
 		if all[i] != (answers{}) {
 			m.LastSeen = c.Collected
 		}
@@ -245,6 +257,7 @@ func summarize(view cluster.View, all []answers) *gatewaypb.Cluster {
 	}
 	for _, a := range furthest.Alarms {
 		c.Alarms = append(c.Alarms, fmt.Sprintf("%v on %s", etcdserverpb.AlarmType(a.Type), cmp.Or(names[a.Member], hex(a.Member))))
+		found.addAlarm(etcdserverpb.AlarmType(a.Type) == etcdserverpb.AlarmType_NOSPACE, c.Alarms[len(c.Alarms)-1])
 	}
 	return c
 }
@@ -273,15 +286,13 @@ func withoutPasswords(urls []string) (shown []string) {
 
 // member returns what the daemons of one member report.
 func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
-	problem, remedy := trouble(m, a)
 	return &gatewaypb.Member{
 		Id: hex(m.Id), Name: m.Name, PeerUrls: withoutPasswords(m.PeerUrls), Release: m.Release,
 		Term: a.ordered.GetTerm(), Commit: a.ordered.GetCommit(), Applied: a.kept.GetApplied().GetIndex(),
 		LogEntries: a.ordered.GetLast() - min(a.ordered.GetFirst(), a.ordered.GetLast()),
 		Engine:     a.kept.GetEngine(), LiveBytes: a.kept.GetLiveBytes(), DataBytes: a.kept.GetDataBytes(), DiskBytes: a.kept.GetDiskBytes(),
 		Activity: a.kept.GetActivity(), IndexRebuilds: a.kept.GetIndexRebuilds(), Scrubbing: a.kept.GetScrubbing(), Scrubbed: a.kept.GetScrubbed(),
-		Trouble: problem, Remedy: remedy, Repairs: repairs(m, a.kept),
-		RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept), Warning: warning(a.ordered),
+		Repairs: repairs(m, a.kept), RaftRunning: a.ordered != nil, RunningRepair: runningRepair(m, a.kept), Warning: warning(a.ordered),
 	}
 }
 

@@ -6,21 +6,20 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
-// wiringFindings reports the separate stores and lessors that do not serve the member under which they are listed.
+// addWiring reports the separate stores and lessors that do not serve the member under which they are listed.
 // Members are compared by name, because the daemons of a replaced member keep its old ID for a moment.
-func wiringFindings(view cluster.View, all []answers) (found findings) {
+func (all *findings) addWiring(view cluster.View, daemons []answers) {
 	for i, m := range view.Members {
 		if m.StoreAddress == m.ConsensusAddress { // a compact member, or one that has not started
 			continue
 		}
-		a := all[i]
+		a := daemons[i]
 		others := slices.DeleteFunc(slices.Clone(view.Members), func(o cluster.Member) bool { return o.Name == m.Name || o.Log == 0 })
 		spread := slices.ContainsFunc(others, func(o cluster.Member) bool { return remoteHost(o.ConsensusAddress) != remoteHost(m.ConsensusAddress) })
-		report := func(detail, remedy string) {
-			found.add("ticket", "wiring", "wiring of "+m.Name, detail, oneLine(remedy))
-		}
+		report := func(detail, remedy string) { all.Add(diagnosis.Wiring.With(remedy), m.Name, detail) }
 		check := func(daemon, key, flag string, address func(cluster.Member) string, responds bool, serves uint64) {
 			at := address(m)
 			relist := fmt.Sprintf("%s= in --member at the consensusd of %s", key, m.Name)
@@ -52,7 +51,6 @@ func wiringFindings(view cluster.View, all []answers) (found findings) {
 			report("two lessors take this member for theirs, and depose each other", "Stop the second leased, or correct its --consensus.")
 		}
 	}
-	return found
 }
 
 // remoteHost returns the host of an address, or "" if other machines cannot use it.

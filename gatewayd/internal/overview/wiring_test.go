@@ -39,7 +39,9 @@ func TestWiringFindings(t *testing.T) {
 		"another member's lessor":     {correct, serving(2, 1), "b:2480 as --consensus"},
 	} {
 		view := cluster.View{Members: []cluster.Member{row(1, "m1", "a:2480", "a"), c.second}}
-		found := wiringFindings(view, []answers{serving(1, 1), c.answers})
+		var all findings
+		all.addWiring(view, []answers{serving(1, 1), c.answers})
+		found := all.List
 		if (len(found) == 0) != (c.remedy == "") || (len(found) > 0 && !strings.Contains(found[0].Remedy, c.remedy)) {
 			t.Errorf("%s: got %v, want the remedy %q", name, found, c.remedy)
 		}

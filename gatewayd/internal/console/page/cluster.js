@@ -38,11 +38,11 @@ export function watchCluster(signal) {
   publish({ cluster: null, samples: [], events: [], since: Infinity, error: null }, '', '')
   poll(signal, async () => {
     const { Cluster, Samples, Events, Since } = await get('cluster', {}, signal)
-    const { level, title, members } = health(Cluster)
+    const { level, title } = health(Cluster)
     const samples = mergeSamples(status.samples, Samples ?? [])
     const events = mergeEvents(status.events, Events ?? [])
     const since = Math.min(status.since, Since ?? Cluster.collected)
-    publish({ cluster: Cluster, samples, events, since, error: null }, level, level === 'bad' ? title : members)
+    publish({ cluster: Cluster, samples, events, since, error: null }, level, title)
   }, error => {
     if (error.status === 403) publish({ cluster: null, error }, '', '')
     else publish({ error }, 'bad', error.status ? 'Status unavailable' : 'Not responding')

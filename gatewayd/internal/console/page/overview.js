@@ -50,11 +50,11 @@ function eventItems(events) {
 }
 
 function banner(cluster) {
-  const { level, title, members, meaning } = health(cluster)
+  const { level, title, summary, redundancy } = health(cluster)
   const leader = !cluster.advice && cluster.members.find(m => m.role === 'leader' && m.raft_running)
   return el(`section.banner.${level}`,
-    el('div.heading', el('h1', `${title}: ${members} available`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
-    el('p', meaning),
+    el('div.heading', el('h1', `${title}: ${visible(summary)}`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
+    el('p', redundancy),
     cluster.findings.map(f => el(`div.notice.${levels[f.severity]}`,
       el('p', el('strong', `${visible(f.subject)}: `), visible(f.detail)),
       el('p.soft', f.remedy && `Remedy: ${visible(f.remedy)}`))),
