@@ -1,5 +1,6 @@
-# Alerts with the severity "page" need immediate attention; those with "ticket" can wait for working hours.
-# The annotation "action" of each alert gives the remedy.
+# Alerts with the severity "page" need immediate attention; those with "ticket" or "warning" can wait for working hours.
+# The annotation "action" of each alert gives the remedy. An alert for the condition of a finding has the severity and the
+# remedy of that finding in services/diagnosis/catalogue.go.
 # Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
 # `quartet member` processes or the gateways of `quartet up`. In a job whose name contains "etcd", a target is such a
 # member, unless its label "daemon" names a separate daemon.
@@ -19,7 +20,7 @@ groups:
           action: Run `quartet status` with the endpoints of all members and gateways. That gateway may only be cut off from a cluster that serves.
       - alert: QuartetDegraded
         # The excluded kinds have their own alerts.
-        expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"outage|joining|memory"})
+        expr: group by (cluster, quartet, subject) (quartet_gatewayd_findings{severity="ticket", kind!~"certificate|joining|memory|outage|quota"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -31,7 +32,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: No member that Prometheus reaches is the leader
-          action: Run `quartet status` with the endpoints of all members, because the others may still serve. Start the members that are down, and check the network. `quartet member recover` loses writes and can split the cluster. Use it only after you have seen on the machines of a majority that their data is gone.
+          action: Run `quartet status` with the endpoints of all members, because the others may still serve. Start the members that are down. Check the network between the members, and the disks of their Raft logs. `quartet member recover` loses writes and can split the cluster. Use it only after you have seen on the machines of a majority that their data is gone.
       - alert: QuartetQuorumLost
         # A leader proves a quorum even if learners are down. The second term finds a cluster whose members have all
         # disappeared from service discovery, and the third a total outage in a job with an unexpected name.
@@ -47,30 +48,42 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Prometheus reaches only {{ $value }} of the members, which is less than a quorum"
-          action: Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Start the members that are down on their own data directories.
+          action: Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Then start any stopped member with its data, and check the network.
+      - alert: QuartetTwoQuorums
+        # No gateway sees both sides. An endpoint counts if it serves linearizable reads and its member leads.
+        expr: |
+          count by (cluster, quartet) (group by (cluster, quartet, server_id) (
+            etcd_server_id and on (cluster, quartet, instance) etcd_server_is_leader == 1
+              and on (cluster, quartet, instance) quartet_gatewayd_quorum_healthy == 1
+          )) > 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value }} members each lead a quorum of their own"
+          action: Run `quartet status` with the endpoints of all members. If they are separate clusters, give their targets the label "cluster". Otherwise keep all data directories, because each side may have writes that the other lacks; send all clients to one side, and follow "Two histories" in docs/troubleshooting.md.
       - alert: QuartetDaemonDown
         expr: up{job=~"consensusd|stored|leased|gatewayd|member|.*etcd.*", daemon!="backup"} == 0
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }} {{ $labels.instance }} is down"
-          action: Read the end of its log, correct the cause, and start it before a second process fails. If it runs, check the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
+          action: Start what has stopped, with its data directory; if it exits again, its log gives the cause; if it runs, check its disks and the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
       - alert: QuartetOutage
         # Gateways report what `up` cannot: NATS is no target, and a dead gateway drops out of service discovery.
-        expr: group by (cluster, quartet, process, name) (quartet_gatewayd_outage)
+        expr: group by (cluster, quartet, process, name) (quartet_gatewayd_outage{process!="leased"})
         for: 2m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.process }} {{ $labels.name }} is down or cut off"
-          action: Run `quartet status` with all endpoints. Start the process if it has stopped, and otherwise check its network.
+          action: Restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes. If NATS is named, restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores.
       - alert: QuartetWeakerGuard
         # The delay lets a rolling change of a flag or a file finish.
         expr: group by (cluster, quartet, name, flag) (quartet_gatewayd_weaker_guard)
         for: 10m
-        labels: {severity: ticket}
+        labels: {severity: warning}
         annotations:
           summary: "Gateway {{ $labels.name }} has a weaker {{ $labels.flag }} than other endpoints"
-          action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
+          action: Use the stricter setting, unless the difference is intended. In that case, silence the alert. quartet status has the details.
       - alert: QuartetNoGateway
         # A gateway that has left service discovery may have been removed on purpose, if compact members serve the clients.
         expr: |
@@ -102,7 +115,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Gateway {{ $labels.instance }} cannot serve linearizable reads"
-          action: Run `quartet status` with the endpoints of all members and gateways, because the cluster may still serve. If it does, direct clients to another endpoint, and check the network of this one.
+          action: Run `quartet status` with the endpoints of all members and gateways, because the cluster may still serve. If it does, direct clients to another endpoint. Then start any stopped member with its data, and check the network.
       - alert: QuartetLeaderChanges
         # increase extrapolates, so four changes can count as slightly more than 4.
         expr: round(increase(quartet_consensusd_leader_changes_total[15m])) > 4
@@ -116,7 +129,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} added members are not voters yet: {{ $labels.reason }}"
-          action: "`quartet status` shows what each member is waiting for. Start it, or let its copy finish. Remove it only if it was added by mistake. These members do not count towards the quorum."
+          action: Run `quartet status` to see what each member is waiting for. Start the member unless it runs, and let it catch up; remove it only if it was added by mistake.
       - alert: QuartetSlowLog
         expr: histogram_quantile(0.99, sum by (cluster, quartet, instance, member, le) (rate(quartet_consensusd_append_seconds_bucket[5m]))) > 0.1
         for: 10m
@@ -130,14 +143,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Store {{ $labels.instance }} is {{ $value | humanize }} entries behind the Raft log"
-          action: If a state transfer is in progress, wait for it. Otherwise check the store's disk and its read load.
+          action: Let the store catch up; if it stays behind, check the load, the disk and the network of the member.
       - alert: QuartetStoreFenced
         expr: quartet_stored_fenced == 1
         for: 30m
         labels: {severity: page}
         annotations:
           summary: "Store {{ $labels.instance }} is fenced and serves no requests, because its data is corrupt or differs from the majority"
-          action: Keep its data directory. Run `quartet status` with all endpoints to see the progress of the repair, or what it waits for.
+          action: Keep the member's data directory; `quartet status` shows the repair, or what it waits for.
       - alert: QuartetRepairBlocked
         expr: quartet_stored_repair_blocked == 1 or quartet_consensusd_repair_blocked == 1
         for: 2m
@@ -174,10 +187,10 @@ groups:
       - alert: QuartetSpaceQuota
         expr: etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.9
         for: 10m
-        labels: {severity: page}
+        labels: {severity: ticket}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the space quota is in use; writes are rejected when the quota is reached"
-          action: Run `quartet usage` to see what fills the cluster. Raise the quota if the disks have room. Otherwise save a snapshot, and then compact old revisions or delete keys.
+          action: Raise --quota-backend-bytes; or, if `quartet usage` shows history that no client needs, save a snapshot and compact it.
       - alert: QuartetNoPrimaryLessor
         # The sum is absent if all lessors are down.
         expr: sum by (cluster, quartet) (quartet_leased_is_primary) < 1 or max by (cluster, quartet) (up{job="leased"} or up{daemon="leased"}) == 0
@@ -185,14 +198,14 @@ groups:
         labels: {severity: page}
         annotations:
           summary: No lessor that Prometheus reaches is the primary; without one, keep-alives block and no lease expires
-          action: Run `quartet status` with all endpoints. Start the members or leased processes that are down. A lessor also needs its store and a quorum.
+          action: Run `quartet status` with all endpoints, because a lessor needs its store and a quorum. Start a leased process; if one runs, check its log, and that the gateways and the other lessors reach it at the member's lease address.
       - alert: QuartetCertificateExpires
         expr: quartet_certificate_expiry_timestamp_seconds - time() < 28 * 24 * 3600
         for: 1h
         labels: {severity: ticket}
         annotations:
           summary: "A certificate of {{ $labels.source }} at {{ $labels.instance }} has expired, or expires within 28 days"
-          action: Replace the certificate. New connections fail after its end. If the source is NATS, restart NATS afterwards.
+          action: Replace the certificate, because new connections fail after its end; only NATS then needs a restart.
       - alert: QuartetWritesLeftOpen
         expr: increase(quartet_session_lost_commands_total[15m]) > 0
         labels: {severity: ticket}
@@ -205,7 +218,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Clients were refused or disconnected for lack of {{ $labels.subject }}"
-          action: Raise the container's memory limit or --memory-budget, or add gateways. The gateway's log names the limit and the clients.
+          action: Raise the container's memory limit or --memory-budget, or add gateways; the gateway's log names the limit and the clients.
       - alert: QuartetFailedCalls
         expr: |
           sum by (cluster, quartet, instance, grpc_method) (rate(grpc_server_handled_total{grpc_code=~"Unknown|ResourceExhausted|Internal|Unavailable|DataLoss|DeadlineExceeded"}[5m]))
@@ -221,7 +234,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The backup {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}"
-          action: Check the backup's log. It cannot reach the cluster or the target, or the target is too slow or full.
+          action: Start the backup, or read its log. It may be unable to reach the cluster or the target, or the target may be too slow or full.
       - alert: QuartetBackupFailing
         # The lag stays low while only new bases or the pruning fail.
         expr: increase(quartet_backup_errors_total[30m]) > 0
@@ -244,4 +257,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: No backup process is running
-          action: Start `quartet backup run` before the cluster compacts the revisions that the backup lacks.
+          action: Start the backup, or read its log, before the cluster compacts the revisions that the backup lacks.

@@ -19,19 +19,19 @@ tests:
           - exp_labels: {severity: ticket, job: consensusd, instance: b}
             exp_annotations:
               summary: consensusd b is down
-              action: Read the end of its log, correct the cause, and start it before a second process fails. If it runs, check the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
+              action: Start what has stopped, with its data directory; if it exits again, its log gives the cause; if it runs, check its disks and the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
       - eval_time: 6m
         alertname: QuartetNoLeader
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: No member that Prometheus reaches is the leader
-              action: Run `quartet status` with the endpoints of all members, because the others may still serve. Start the members that are down, and check the network. `quartet member recover` loses writes and can split the cluster. Use it only after you have seen on the machines of a majority that their data is gone.
+              action: Run `quartet status` with the endpoints of all members, because the others may still serve. Start the members that are down. Check the network between the members, and the disks of their Raft logs. `quartet member recover` loses writes and can split the cluster. Use it only after you have seen on the machines of a majority that their data is gone.
       - eval_time: 6m
         alertname: QuartetQuorumLost
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: "Prometheus reaches only 1 of the members, which is less than a quorum", action: "Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Start the members that are down on their own data directories."}
+            exp_annotations: {summary: "Prometheus reaches only 1 of the members, which is less than a quorum", action: "Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Then start any stopped member with its data, and check the network."}
   - name: NATS fails, and the gateways drop out of service discovery
     interval: 1m
     input_series:
@@ -46,7 +46,7 @@ tests:
           - exp_labels: {severity: ticket, process: nats, name: "nats:4222"}
             exp_annotations:
               summary: nats nats:4222 is down or cut off
-              action: Run `quartet status` with all endpoints. Start the process if it has stopped, and otherwise check its network.
+              action: Restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes. If NATS is named, restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores.
       - {eval_time: 9m, alertname: QuartetNoGateway}
       - eval_time: 12m
         alertname: QuartetNoGateway
@@ -86,10 +86,10 @@ tests:
       - eval_time: 11m
         alertname: QuartetWeakerGuard
         exp_alerts:
-          - exp_labels: {severity: ticket, name: g, flag: --client-crl-file}
+          - exp_labels: {severity: warning, name: g, flag: --client-crl-file}
             exp_annotations:
               summary: Gateway g has a weaker --client-crl-file than other endpoints
-              action: Use the stricter setting, or silence the alert if the difference is intended. quartet status has the details.
+              action: Use the stricter setting, unless the difference is intended. In that case, silence the alert. quartet status has the details.
       - {eval_time: 16m, alertname: QuartetWeakerGuard}
   - name: a gateway refuses clients for a moment
     interval: 10s
@@ -103,7 +103,7 @@ tests:
           - exp_labels: {severity: ticket, subject: memory of gateway g}
             exp_annotations:
               summary: Clients were refused or disconnected for lack of memory of gateway g
-              action: Raise the container's memory limit or --memory-budget, or add gateways. The gateway's log names the limit and the clients.
+              action: Raise the container's memory limit or --memory-budget, or add gateways; the gateway's log names the limit and the clients.
       - {eval_time: 12m, alertname: QuartetShortOfMemory}
   - name: two of three compact members are down
     interval: 10s
@@ -118,12 +118,12 @@ tests:
           - exp_labels: {severity: ticket, job: member, instance: b}
             exp_annotations:
               summary: member b is down
-              action: Read the end of its log, correct the cause, and start it before a second process fails. If it runs, check the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
+              action: Start what has stopped, with its data directory; if it exits again, its log gives the cause; if it runs, check its disks and the network. Run `quartet member replace` only if you have seen that the disk of a member is lost, and `quartet status` with all endpoints shows a healthy quorum without it.
       - eval_time: 4m
         alertname: QuartetQuorumLost
         exp_alerts:
           - exp_labels: {severity: page}
-            exp_annotations: {summary: "Prometheus reaches only 1 of the members, which is less than a quorum", action: "Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Start the members that are down on their own data directories."}
+            exp_annotations: {summary: "Prometheus reaches only 1 of the members, which is less than a quorum", action: "Run `quartet status` with the endpoints of all members, because Prometheus may be cut off. Then start any stopped member with its data, and check the network."}
   - name: one member was added and never started, another one becomes a voter
     interval: 1m
     input_series:
@@ -138,7 +138,7 @@ tests:
           - exp_labels: {severity: ticket, reason: not_started}
             exp_annotations:
               summary: "1 added members are not voters yet: not_started"
-              action: "`quartet status` shows what each member is waiting for. Start it, or let its copy finish. Remove it only if it was added by mistake. These members do not count towards the quorum."
+              action: Run `quartet status` to see what each member is waiting for. Start the member unless it runs, and let it catch up; remove it only if it was added by mistake.
   - name: a quota of 100 bytes, and none
     interval: 1m
     input_series:
@@ -150,10 +150,10 @@ tests:
       - eval_time: 15m
         alertname: QuartetSpaceQuota
         exp_alerts:
-          - exp_labels: {severity: page, instance: a}
+          - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: 95% of the space quota is in use; writes are rejected when the quota is reached
-              action: Run `quartet usage` to see what fills the cluster. Raise the quota if the disks have room. Otherwise save a snapshot, and then compact old revisions or delete keys.
+              action: Raise --quota-backend-bytes; or, if `quartet usage` shows history that no client needs, save a snapshot and compact it.
   - name: one store rebuilds its index while it runs, and one before its first scrape
     interval: 1m
     input_series:
@@ -203,7 +203,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: The backup a lacks the changes of the last 8m 0s
-              action: Check the backup's log. It cannot reach the cluster or the target, or the target is too slow or full.
+              action: Start the backup, or read its log. It may be unable to reach the cluster or the target, or the target may be too slow or full.
       - {eval_time: 12m, alertname: QuartetBackupBehind}
   - name: the bases of one backup fail for three hours, and those of another one for an hour
     interval: 1m
@@ -248,7 +248,7 @@ tests:
           - exp_labels: {severity: ticket, job: backup}
             exp_annotations:
               summary: No backup process is running
-              action: Start `quartet backup run` before the cluster compacts the revisions that the backup lacks.
+              action: Start the backup, or read its log, before the cluster compacts the revisions that the backup lacks.
       - {eval_time: 22m, alertname: QuartetBackupDown}
       - {eval_time: 35m, alertname: QuartetBackupDown, exp_alerts: *backupDown}
   - name: repairs
@@ -308,7 +308,7 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: No lessor that Prometheus reaches is the primary; without one, keep-alives block and no lease expires
-              action: Run `quartet status` with all endpoints. Start the members or leased processes that are down. A lessor also needs its store and a quorum.
+              action: Run `quartet status` with all endpoints, because a lessor needs its store and a quorum. Start a leased process; if one runs, check its log, and that the gateways and the other lessors reach it at the member's lease address.
   - name: a certificate has 28 days and 3 hours left, and is renewed after 5 hours
     interval: 5m
     input_series:
@@ -321,7 +321,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a, source: s.crt}
             exp_annotations:
               summary: A certificate of s.crt at a has expired, or expires within 28 days
-              action: Replace the certificate. New connections fail after its end. If the source is NATS, restart NATS afterwards.
+              action: Replace the certificate, because new connections fail after its end; only NATS then needs a restart.
       - {eval_time: 6h, alertname: QuartetCertificateExpires}
   - name: a healthy cluster hides no fault of another, whichever label tells them apart
     interval: 1m
@@ -447,3 +447,28 @@ tests:
       - expr: group by (instance) (ALERTS{alertname="QuartetLeaderChanges"})
         eval_time: 28m30s
         exp_samples: [{labels: '{instance="five"}', value: 1}]
+  - name: only two leaders whose endpoints keep serving are two quorums
+    interval: 10s
+    input_series:
+      - {series: 'etcd_server_id{cluster="split", instance="a", server_id="1"}', values: '1x20'}
+      - {series: 'etcd_server_id{cluster="split", instance="b", server_id="2"}', values: '1x20'}
+      - {series: 'etcd_server_id{cluster="two gateways", instance="a", server_id="1"}', values: '1x20'}
+      - {series: 'etcd_server_id{cluster="two gateways", instance="b", server_id="1"}', values: '1x20'}
+      - {series: 'etcd_server_id{cluster="cut off", instance="a", server_id="1"}', values: '1x20'}
+      - {series: 'etcd_server_id{cluster="cut off", instance="b", server_id="2"}', values: '1x20'}
+      - {series: 'etcd_server_is_leader{cluster="split", instance="a"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_quorum_healthy{cluster="split", instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_is_leader{cluster="split", instance="b"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_quorum_healthy{cluster="split", instance="b"}', values: '1x20'}
+      - {series: 'etcd_server_is_leader{cluster="two gateways", instance="a"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_quorum_healthy{cluster="two gateways", instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_is_leader{cluster="two gateways", instance="b"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_quorum_healthy{cluster="two gateways", instance="b"}', values: '1x20'}
+      - {series: 'etcd_server_is_leader{cluster="cut off", instance="a"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_quorum_healthy{cluster="cut off", instance="a"}', values: '1x20'}
+      - {series: 'etcd_server_is_leader{cluster="cut off", instance="b"}', values: '1x20'}
+      - {series: 'quartet_gatewayd_quorum_healthy{cluster="cut off", instance="b"}', values: '0x20'}
+    promql_expr_test:
+      - expr: group by (cluster) (ALERTS{alertname="QuartetTwoQuorums", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{cluster="split"}', value: 1}]

@@ -17,8 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
@@ -143,22 +141,8 @@ func names(expr string) []string {
 // expressions are all that Prometheus is asked, by who asks.
 func expressions(t *testing.T) map[string]string {
 	found := make(map[string]string)
-	var rules struct {
-		Groups []struct {
-			Rules []struct{ Alert, Expr string }
-		}
-	}
-	text, err := os.ReadFile("alerts.yml")
-	if err == nil {
-		err = yaml.Unmarshal(text, &rules)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, g := range rules.Groups {
-		for _, r := range g.Rules {
-			found["alert "+r.Alert] = r.Expr
-		}
+	for name, r := range readRules(t) {
+		found["alert "+name] = r.Expr
 	}
 	boards, err := filepath.Glob("../grafana/*.json")
 	if err != nil || len(boards) == 0 {

@@ -35,7 +35,7 @@ import (
 	"github.com/quartet-kv/quartet/stored"
 )
 
-var update = flag.Bool("update", false, "rewrite the metrics reference, and the chart's copies of the rules and dashboards")
+var update = flag.Bool("update", false, "rewrite the references of metrics and findings, and the chart's copies of the rules and dashboards")
 
 const (
 	referencePath = "../../../docs/reference/metrics.md"

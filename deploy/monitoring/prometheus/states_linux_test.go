@@ -2,6 +2,10 @@ package prometheus
 
 import (
 	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/machines"
@@ -25,6 +30,13 @@ type state struct {
 // served reports whether clients are served although the processes are dead or frozen.
 func (s state) served() bool {
 	return s.count == 1 || (s.count == 2 && s.daemon != "member" && s.daemon != "consensusd")
+}
+
+// risks are the faults that a flag of a member causes. In each flag, @ is a temporary directory with a certificate that expires soon.
+var risks = map[string]struct{ flags, undo, verdict, severity, alert string }{
+	"quota":       {"--quota-backend-bytes=1000000", "--quota-backend-bytes=0", "Degraded", "ticket", "QuartetSpaceQuota"},
+	"guard":       {"--audit-log-file=@/audit.log", "--audit-log-file=", "Healthy", "warning", "QuartetWeakerGuard"},
+	"certificate": {"--peer-cert-file=@/old.crt --peer-key-file=@/old.key", "--peer-cert-file= --peer-key-file=", "Healthy", "ticket", "QuartetCertificateExpires"},
 }
 
 func TestSignalsOfCompactMembers(t *testing.T) { checkStates(t, "main", "member") }
@@ -46,6 +58,9 @@ func checkStates(t *testing.T, label string, daemons ...string) {
 	}
 	c := startWatched(t, binaries, label, daemons)
 	c.await("the start", c.green)
+	if daemons[0] == "member" {
+		c.checkRisks()
+	}
 	for _, daemon := range daemons {
 		for _, fault := range []string{"dead", "frozen", "full"} {
 			for count := 1; count <= 3 && (fault != "full" || hasDisk(daemon)); count++ {
@@ -100,20 +115,60 @@ func (c *watched) checkState(s state) {
 	})
 }
 
-// reported returns an error unless all signals agree with the probe. A full disk may or may not have stopped the writes yet.
+// reported returns an error unless all views agree with each other and with the probe. A full disk may or may not have stopped
+// the writes yet. Dead gateways soon leave the cluster, which is then healthy again, but their ticket stays.
 func (c *watched) reported(ctx context.Context, s state) error {
 	got := c.signals(ctx)
-	says := func(words ...string) bool {
-		return slices.ContainsFunc(words, func(w string) bool { return strings.Contains(got.status, "\n"+w) })
-	}
 	served := got.probe == nil
-	ticket := says("DEGRADED", "DOWN") && len(got.tickets) > 0 && len(got.pages) == 0 && (got.health == nil || s.count == 3)
-	page := (says("FAILING", "ALARM", "DOWN leased") || (got.status == "" && s.count == 3)) && len(got.pages) > 0 && got.health != nil
-	if got.prometheus != nil || len(got.doctor) == 0 || (served && !ticket) || (!served && !page) || (s.fault != "full" && served != s.served()) {
+	verdict, severity := "Degraded", "ticket"
+	if !served {
+		verdict, severity = "Failing", "page"
+	} else if s.daemon == "gatewayd" {
+		verdict = "Healthy"
+	}
+	agree := got.agree(verdict, severity) || (got.status == "" && s.count == 3 && !got.doctorPasses && len(got.alerts["page"]) > 0)
+	health := (got.health == nil) == served || (served && s.count == 3)
+	mayStop := s.daemon == "gatewayd" && served
+	if !agree || !health || (s.fault != "full" && served != s.served()) || (!strings.HasSuffix(s.fault, "full") && (got.stop == nil) != mayStop) {
 		return errors.New(got.String())
 	}
-	c.t.Logf("%v: served=%t pages=%v tickets=%v health=%v", s, served, got.pages, got.tickets, got.health)
+	c.t.Logf("%v: %s; alerts %v", s, got.console, got.alerts)
 	return nil
+}
+
+// checkRisks gives one member each flag in turn. The cluster serves, and only the alert of that finding may fire.
+func (c *watched) checkRisks() {
+	dir := c.t.TempDir()
+	public, private, err := ed25519.GenerateKey(nil)
+	must(c.t, err)
+	template := &x509.Certificate{NotAfter: time.Now().AddDate(0, 0, 1)}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	must(c.t, err)
+	key, err := x509.MarshalPKCS8PrivateKey(private)
+	must(c.t, err)
+	must(c.t, os.WriteFile(filepath.Join(dir, "old.crt"), pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), 0o600))
+	must(c.t, os.WriteFile(filepath.Join(dir, "old.key"), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600))
+	client, err := c.Client(endpoint)
+	must(c.t, err)
+	defer client.Close()
+	_, err = client.Put(c.t.Context(), "large", strings.Repeat("x", 920_000))
+	must(c.t, err)
+	restart := func(flags string) {
+		must(c.t, c.Terminate(c.t.Context(), "member1"))
+		must(c.t, c.RestartWith("member1", strings.Fields(strings.ReplaceAll(flags, "@", dir))...))
+	}
+	for name, r := range risks {
+		restart(r.flags)
+		c.await(name, func(ctx context.Context) error {
+			got := c.signals(ctx)
+			if errors.Join(got.probe, got.stop) != nil || !got.agree(r.verdict, r.severity) || !slices.Equal(slices.Compact(got.alerts[r.severity]), []string{r.alert}) {
+				return errors.New(got.String())
+			}
+			return nil
+		})
+		restart(r.undo)
+		c.await("the end of "+name, c.green)
+	}
 }
 
 // ampleBytes is the free space of a disk without a fault.

@@ -26,6 +26,7 @@ import (
 const (
 	// The addresses are in the test's own network namespace. endpoint belongs to the last process that a fault strikes.
 	endpoint          = "127.0.0.1:2003"
+	consoleAddress    = "127.0.0.1:2043"
 	prometheusAddress = "127.0.0.1:9090"
 	// signalsWithin limits one reading of all signals, and stateWithin the wait for the expected reading.
 	signalsWithin = 12 * time.Second
@@ -75,22 +76,25 @@ func startWatched(t *testing.T, binaries *harness.Binaries, label string, daemon
 // commandLine returns the arguments of a daemon. In its patterns, @ is the host and # is the member's number.
 func commandLine(daemon string, number int, metrics string) []string {
 	pattern := map[string]string{
-		"member": "--name=m# --listen-client-urls=http://@200# --advertise-client-urls=http://@200# --listen-peer-urls=http://@201# " +
+		"member": "--name=m# --console-listen=http://@204# --listen-client-urls=http://@200# --advertise-client-urls=http://@200# --listen-peer-urls=http://@201# " +
 			"--initial-advertise-peer-urls=http://@201# --initial-cluster=m1=http://@2011,m2=http://@2012,m3=http://@2013 --listen-metrics-urls=http://",
 		"consensusd": "--name=m# --listen=@201# --member=name=m1,peer=http://@2011,store=@2021,lease=@2031 " +
 			"--member=name=m2,peer=http://@2012,store=@2022,lease=@2032 --member=name=m3,peer=http://@2013,store=@2023,lease=@2033 --metrics-listen=",
 		"stored":   "--name=s# --listen=@202# --member-consensus=@201# --metrics-listen=",
 		"leased":   "--listen=@203# --consensus=@201# --store=@202# --seed=@2011,@2012,@2013 --metrics-listen=",
-		"gatewayd": "--name=g# --client-listen=@200# --consensus=@2011,@2012,@2013 --listen-metrics-urls=http://",
+		"gatewayd": "--name=g# --console-listen=http://@204# --client-listen=@200# --consensus=@2011,@2012,@2013 --listen-metrics-urls=http://",
 	}[daemon]
 	return strings.Fields(strings.NewReplacer("@", "127.0.0.1:", "#", fmt.Sprint(number)).Replace(daemon + " " + pattern + metrics))
 }
 
-// startPrometheus evaluates the shipped rules. Delays of up to five minutes are shortened to two scrapes.
+// startPrometheus evaluates the shipped rules. Delays of up to five minutes, and those of the risks, are shortened to two scrapes.
 func (c *watched) startPrometheus(targets []string) {
 	rules, err := os.ReadFile("alerts.yml")
 	must(c.t, err)
 	rules = regexp.MustCompile(`for: (30s|[1-5]m)`).ReplaceAll(rules, []byte("for: 4s"))
+	for _, r := range risks {
+		rules = regexp.MustCompile(`(?s)(alert: `+r.alert+`.*?for:) \w+`).ReplaceAll(rules, []byte("$1 4s"))
+	}
 	config := "global: {scrape_interval: 2s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n" +
 		"scrape_configs: [{job_name: all, static_configs: [" + strings.Join(targets, ", ") + "]}]\n"
 	must(c.t, os.WriteFile(filepath.Join(c.Dir(), "alerts.yml"), rules, 0o600))
@@ -121,14 +125,33 @@ func (c *watched) await(what string, check func(context.Context) error) {
 
 // signals is what a client experiences, and what each view reports.
 type signals struct {
-	probe, health, prometheus error
-	status                    string
-	// doctor has the failed checks, and the others the names of the firing alerts.
-	doctor, pages, tickets []string
+	// stop is the answer of ok-to-stop for m3.
+	probe, health, prometheus, stop error
+	// status is the whole output. doctor and console have the line of the verdict.
+	status, doctor, console string
+	doctorPasses            bool
+	// severity is that of the console's worst finding.
+	severity string
+	alerts   map[string][]string // the firing ones, by severity
 }
 
 func (s signals) String() string {
-	return fmt.Sprintf("probe: %v\n/health: %v\ndoctor: %q\nalerts: %v %v %v\n%s", s.probe, s.health, s.doctor, s.pages, s.tickets, s.prometheus, s.status)
+	return fmt.Sprintf("probe: %v\n/health: %v\nok-to-stop: %v\ndoctor: %s (passes: %t)\nconsole: %s (%s)\nalerts: %v %v\n%s",
+		s.probe, s.health, s.stop, s.doctor, s.doctorPasses, s.console, s.severity, s.alerts, s.prometheus, s.status)
+}
+
+// agree reports whether the status, the doctor and the console give the same line with that verdict, and the worst finding and
+// the worst alert have that severity.
+func (s signals) agree(verdict, severity string) bool {
+	line, _, _ := strings.Cut(s.status, "\n\n")
+	worstAlert := ""
+	for _, candidate := range []string{"warning", "ticket", "page"} {
+		if len(s.alerts[candidate]) > 0 {
+			worstAlert = candidate
+		}
+	}
+	return strings.HasPrefix(line, verdict+": ") && line == s.doctor && line == s.console && s.doctorPasses == (verdict == "Healthy") &&
+		s.prometheus == nil && s.severity == severity && worstAlert == severity
 }
 
 func (c *watched) signals(ctx context.Context) (s signals) {
@@ -136,17 +159,36 @@ func (c *watched) signals(ctx context.Context) (s signals) {
 	reading.Go(func() { s.probe = c.probe(ctx) })
 	reading.Go(func() { _, s.health = get(ctx, endpoint+"/health") })
 	reading.Go(func() { s.status, _ = c.Quartet(ctx, "status", "--endpoints="+endpoint) }) // a failure leaves the text empty
-	reading.Go(func() { s.doctor = c.failedChecks(ctx) })
+	reading.Go(func() { _, s.stop = c.Quartet(ctx, "member", "ok-to-stop", "m3", "--endpoints="+endpoint) })
+	reading.Go(func() { s.doctor, s.doctorPasses = c.askDoctor(ctx) })
+	reading.Go(func() { s.console, s.severity = askConsole(ctx) })
 	reading.Wait()
-	s.prometheus = c.readAlerts(&s)
+	s.alerts, s.prometheus = c.readAlerts()
 	return s
+}
+
+// askConsole returns the headline of the console and the severity of its first finding. Both are empty after a failure.
+func askConsole(ctx context.Context) (verdict, severity string) {
+	var response struct {
+		Cluster struct {
+			Verdict  struct{ State, Summary string }
+			Findings []struct{ Severity string }
+		}
+	}
+	body, _ := get(ctx, consoleAddress+"/api/cluster")
+	if json.Unmarshal(body, &response) != nil {
+		return "", ""
+	}
+	if len(response.Cluster.Findings) > 0 {
+		severity = response.Cluster.Findings[0].Severity
+	}
+	return response.Cluster.Verdict.State + ": " + response.Cluster.Verdict.Summary, severity
 }
 
 // green returns an error unless clients are served, no view objects, and every listed endpoint is healthy.
 func (c *watched) green(ctx context.Context) error {
 	s := c.signals(ctx)
-	objects := regexp.MustCompile(`(?m)^(FAILING|DEGRADED|DOWN|ALARM)`).MatchString(s.status) || strings.Count(s.status, " healthy\n") != 3
-	if errors.Join(s.probe, s.health, s.prometheus) != nil || objects || len(s.doctor)+len(s.pages)+len(s.tickets) > 0 {
+	if errors.Join(s.probe, s.health, s.stop) != nil || !s.agree("Healthy", "") || strings.Count(s.status, " healthy\n") != 3 {
 		return errors.New(s.String())
 	}
 	out, err := exec.CommandContext(ctx, "etcdctl", "--endpoints="+endpoint, "endpoint", "health", "--cluster").CombinedOutput()
@@ -177,27 +219,31 @@ func (c *watched) probe(ctx context.Context) error {
 	return errors.Join(readErr, renewErr, expiry.Err(), ctx.Err())
 }
 
-// failedChecks returns the failed checks of quartet doctor, without those of the machine, which come first.
-func (c *watched) failedChecks(ctx context.Context) (failed []string) {
-	out, err := c.Quartet(ctx, "doctor", "--data-dir="+c.disks, "--endpoints="+endpoint)
-	aboutCluster := false
-	for line := range strings.Lines(out) {
-		aboutCluster = aboutCluster || strings.Contains(line, "endpoint "+endpoint)
-		if aboutCluster && err != nil && strings.HasPrefix(line, "FAIL") {
-			failed = append(failed, strings.Join(strings.Fields(line), " "))
+// askDoctor returns the verdict of quartet doctor, and whether all checks pass except those of the machine, which come first.
+func (c *watched) askDoctor(ctx context.Context) (verdict string, passes bool) {
+	out, _ := c.Quartet(ctx, "doctor", "-w=json", "--data-dir="+c.disks, "--endpoints="+endpoint)
+	var checks []struct {
+		Check, Result string
+		Wrong         bool
+	}
+	_ = json.Unmarshal([]byte(out), &checks) // without checks, nothing passes
+	for _, check := range checks {
+		passes = (passes || check.Check == "endpoint "+endpoint) && !check.Wrong
+		if check.Check == "verdict" {
+			verdict = check.Result
 		}
 	}
-	return failed
+	return verdict, passes
 }
 
 // pastEvents are the alerts that report an event for some time after its end.
 var pastEvents = []string{"QuartetLeaderChanges", "QuartetWritesLeftOpen", "QuartetIndexRebuilt", "QuartetMemberRepaired"}
 
-// readAlerts adds the firing alerts of the cluster to s. An alert of the other cluster is an error.
-func (c *watched) readAlerts(s *signals) error {
+// readAlerts returns the firing alerts of the cluster by severity. An alert of the other cluster is an error.
+func (c *watched) readAlerts() (map[string][]string, error) {
 	body, err := get(c.t.Context(), prometheusAddress+"/api/v1/query?query=ALERTS")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var response struct {
 		Data struct {
@@ -207,19 +253,18 @@ func (c *watched) readAlerts(s *signals) error {
 		}
 	}
 	err = json.Unmarshal(body, &response)
+	alerts := make(map[string][]string)
 	for _, series := range response.Data.Result {
 		alert := series.Metric
 		switch {
 		case alert.AlertState != "firing" || slices.Contains(pastEvents, alert.AlertName):
 		case alert.Cluster != c.label:
-			return fmt.Errorf("an alert has the wrong cluster: %+v", alert)
-		case alert.Severity == "page":
-			s.pages = append(s.pages, alert.AlertName)
+			return nil, fmt.Errorf("an alert has the wrong cluster: %+v", alert)
 		default:
-			s.tickets = append(s.tickets, alert.AlertName)
+			alerts[alert.Severity] = append(alerts[alert.Severity], alert.AlertName)
 		}
 	}
-	return err
+	return alerts, err
 }
 
 // get returns the body of a response. Any status but 200 is an error.

@@ -40,7 +40,6 @@ func TestConsole(t *testing.T) {
 	seeUsage(p)
 	seePlots(p, cluster)
 	seeOverview(p)
-	judgeStores(p)
 	readLargeValues(p, c)
 	seeAlarm(p, c)
 	enableAuth(p, c)
@@ -65,7 +64,7 @@ func startCluster(p *page) *harness.Cluster {
 
 func seeOverview(p *page) {
 	p.follow("#views", "Overview")
-	p.sees("#health", `^Healthy: 3 of 3 members available Leader m\d, term \d.* tolerates the failure of 1 member\.$`)
+	p.sees("#health", `^Healthy: 3 members, 3 gateways Leader m\d, term \d.* tolerates the failure of 1 member\.$`)
 	p.sees("#picture", `^Cluster Release \S+ 3 members .* share one process\. (m\d gatewayd \S+ req/s · \d+ watchers? consensusd [^·]+ stored badger · [^·]+ ?){3}$`)
 	p.click("#raft summary")
 	p.click("#gateways summary")
@@ -77,23 +76,6 @@ func seeOverview(p *page) {
 	p.click(".plot:nth-of-type(2) .area")
 	p.sees(".plot:nth-of-type(2) output", `^\d\d:\d\d:\d\d \S+/s$`)
 	p.look("overview")
-}
-
-// judgeStores checks the overview's verdict on three running voters whose stores have faults.
-func judgeStores(p *page) {
-	p.open("#/none")
-	p.sees("#main", "does not exist")
-	for stores, want := range map[string]string{
-		`{}, {}, { behind: '5000' }`:                     "^Degraded .* tolerates",
-		`{}, { engine: '' }, { trouble: 'fenced: why' }`: "^Degraded .* only one store",
-	} {
-		run(p, chromedp.Evaluate[bool](`import('./health.js').then(({ health }) => {
-			const members = [`+stores+`].map((m, i) => ({ role: i ? 'follower' : 'leader', raft_running: true, engine: 'badger', trouble: '', ...m }))
-			const { title, meaning } = health({ members, findings: [{ severity: 'ticket' }] })
-			main.textContent = title + ' ' + meaning
-		}), true`))
-		p.sees("#main", want)
-	}
 }
 
 // seeLeases creates more leases, and more keys of one lease, than the view lists.
@@ -125,7 +107,7 @@ func seeAlarm(p *page, c *clientv3.Client) {
 	p.sees(".member:last-child", "^New member learner not started$")
 	p.click("#raft summary")
 	p.sees("#members .learner", "Not ready for promotion: the member has not started")
-	p.sees("#health", "^Alarm: 3 of 3 members.*NOSPACE")
+	p.sees("#health", "^Failing: .*NOSPACE")
 	p.look("alarm")
 	alarm.Action = pb.AlarmRequest_DEACTIVATE
 	p.must(maintenance.Alarm(p.ctx, alarm))
@@ -136,7 +118,7 @@ func loseMembers(p *page, cluster *harness.Cluster) {
 	p.follow("#views", "Overview")
 	p.must(nil, cluster.Kill(p.ctx, "m3"))
 	p.do(chromedp.Reload())
-	p.sees("#health", "^Degraded: 2 of 3 members.*the next failure")
+	p.sees("#health", "^Degraded: the cluster serves.* 2 of 3 voters healthy, the next failure")
 	p.sees(".member.down", "^m3 down gatewayd not responding consensusd not responding stored not responding leased not responding$")
 	p.sees("#journal", `m3 stopped responding .* member \w+ was removed from the cluster .* was added as a learner`)
 	p.click("#raft summary")
@@ -145,7 +127,7 @@ func loseMembers(p *page, cluster *harness.Cluster) {
 
 	p.must(nil, cluster.Pause("m2"))
 	p.do(chromedp.Reload())
-	p.sees("#health", "^No quorum at this gateway: 1 of 3 members.*linearizable reads fail Remedy: This gateway reaches only 1 of 3 voters")
+	p.sees("#health", "^Failing: .* reaches no quorum .*linearizable reads fail Remedy: This gateway reaches only 1 of 3 voters")
 	p.look("no-quorum")
 	p.open("#/keys?prefix=/shop/&key=/shop/banner")
 	p.sees("#browser", "config.json.*Open until six")
@@ -154,6 +136,6 @@ func loseMembers(p *page, cluster *harness.Cluster) {
 
 	p.follow("#views", "Overview")
 	p.must(nil, cluster.Kill(p.ctx, "m1"))
-	p.sees("#main", "^The gateway is not responding. This is the status of .*1 of 3 members")
+	p.sees("#main", "^The gateway is not responding. This is the status of .*1 of 3 voters")
 	p.look("gateway-down")
 }

@@ -77,10 +77,10 @@ func (o *observed) loseLessors() {
 	for _, process := range []string{"leased-1", "leased-2", "leased-3"} {
 		o.must(nil, o.cluster.Kill(o.ctx, process))
 	}
-	o.sees("#health .bad", "^Locks no longer expire: 3 of 3 members.* leased .* Remedy: start")
+	o.sees("#health .bad", "^Failing: .* leased .* Remedy: start")
 	o.look("no-lessor")
 	o.follow("#views", "Leases")
-	o.sees("#state", "^Locks no longer expire$")
+	o.sees("#state", "^Failing$")
 	o.sees("#main", "no primary lessor, so leases and locks no longer expire$")
 }
 
@@ -202,7 +202,8 @@ func (o *observed) status() string {
 	return strings.Join(strings.Fields(out), " ")
 }
 
-// failedChecks returns the failed checks of quartet doctor, except those of this machine.
+// failedChecks returns the failed checks of quartet doctor, except the verdict and those of this machine. It includes
+// a gateway that has left, which is only a warning.
 func (o *observed) failedChecks() string {
 	endpoint := o.cluster.Endpoints()[0]
 	out, exit := o.cluster.Quartet(o.ctx, "doctor", "-w=json", "--data-dir", o.cluster.Dir(), "--endpoints", endpoint)
@@ -215,12 +216,12 @@ func (o *observed) failedChecks() string {
 	aboutCluster := false // the checks of the machine come first
 	for _, f := range findings {
 		aboutCluster = aboutCluster || f.Check == "endpoint "+endpoint
-		if aboutCluster && f.Wrong {
+		if aboutCluster && f.Check != "verdict" && (f.Wrong || strings.HasPrefix(f.Check, "gatewayd ")) {
 			failed = append(failed, f.Check+": "+f.Result)
 		}
-	}
-	if len(failed) > 0 && exit == nil {
-		o.t.Errorf("quartet doctor succeeds despite %q", failed)
+		if f.Wrong && exit == nil {
+			o.t.Errorf("quartet doctor succeeds despite %+v", f)
+		}
 	}
 	return strings.Join(failed, "; ")
 }

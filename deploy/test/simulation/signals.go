@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 type signals struct {
 	service, health, live, status error
 	pages, tickets                []*gatewaypb.Finding
+	summary                       *gatewaypb.Cluster
 }
 
 // checkSignals starts lasting faults on any number of members. At each endpoint, /health and the status must then agree with
@@ -118,19 +120,26 @@ func (w *world) isFalsePage(page *gatewaypb.Finding) bool {
 		h := m.store.hang.Load()
 		return h != nil && slices.Contains(h.callers, m.lessor)
 	}
-	return !slices.ContainsFunc(w.currentMembers(), hidesOutcomes) || page.Subject != "leased (the primary lessor)"
+	return !slices.ContainsFunc(w.currentMembers(), hidesOutcomes) || !diagnosis.NoLessor.Is(page)
 }
 
-// waitGreen fails unless each endpoint of an intact cluster soon passes /health, and reports no page or ticket.
+// waitGreen fails unless each endpoint of an intact cluster soon passes /health, reports no page or ticket, and has the verdict
+// Healthy. Endpoints in the same term must name the same leadership, or the status would report two quorums.
 func (o *operator) waitGreen() {
 	o.deadline = time.Now().Add(noticedWithin)
+	leaderships := map[uint64]uint64{} // by term
 	for _, m := range slices.Concat(o.currentMembers(), o.gateways) {
 		client := o.newClient(m)
 		o.until("green signals at "+m.name, func(context.Context) error {
 			s := o.readSignals(m, client)
-			if errors.Join(s.health, s.live, s.status) != nil || len(s.pages)+len(s.tickets) > 0 {
+			if errors.Join(s.health, s.live, s.status) != nil || len(s.pages)+len(s.tickets) > 0 || s.summary.Verdict.Problem != "" {
 				return errors.New(s.String())
 			}
+			known := leaderships[s.summary.Term]
+			if known != 0 && known != s.summary.Leadership {
+				o.fail("%s names the leadership %x instead of %x", m, s.summary.Leadership, known)
+			}
+			leaderships[s.summary.Term] = s.summary.Leadership
 			return nil
 		})
 		_ = client.Close() // the error is that of a canceled context
@@ -138,7 +147,7 @@ func (o *operator) waitGreen() {
 }
 
 func (s signals) String() string {
-	return fmt.Sprintf("probe: %v; /health: %v; /livez: %v; status: %v %v %v", s.service, s.health, s.live, s.status, s.pages, s.tickets)
+	return fmt.Sprintf("probe: %v; /health: %v; /livez: %v; status: %v %v %v %v", s.service, s.health, s.live, s.status, s.summary.GetVerdict(), s.pages, s.tickets)
 }
 
 // readSignals omits the ticket for the killed gateway of a former member, which stays for ten minutes.
@@ -147,7 +156,7 @@ func (w *world) readSignals(m *machine, client *clientv3.Client) signals {
 	ctx, cancel := context.WithTimeout(context.Background(), probeWithin)
 	defer cancel()
 	summary, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
-	s.status = err
+	s.summary, s.status = summary, err
 	for _, f := range summary.GetFindings() {
 		former := func(m *machine) bool {
 			return f.Subject == "gatewayd "+m.gateway.name && !slices.Contains(w.currentMembers(), m)
