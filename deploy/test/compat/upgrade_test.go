@@ -54,6 +54,7 @@ func rollingUpgrade(t *testing.T, from *release, mode string) {
 			u.nats.start(t, present)
 		}
 		for _, m := range u.members {
+			u.awaitStop(t, m, present)
 			u.replace(t, m, present)
 		}
 		// A release of the present data format can keep the store or copy it. Each mode tests one case.
@@ -119,6 +120,19 @@ func (u upgrade) joinAndLeave(t *testing.T, program string) {
 		return ignore(err, rpctypes.ErrMemberNotFound) // an earlier attempt succeeded
 	})
 	u.members = u.members[:3]
+}
+
+// awaitStop waits until a member may stop, as the upgrade guide does with the new program.
+func (u upgrade) awaitStop(t *testing.T, m *member, program string) {
+	t.Helper()
+	args := []string{"member", "ok-to-stop", m.name, "--wait=" + waitTimeout.String()}
+	for _, other := range u.members {
+		args = append(args, "--endpoints="+other.endpoint)
+	}
+	out, err := command(t.Context(), u.dir, nil, program, args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
 }
 
 // replace restarts the processes of a member with another program, one at a time.
