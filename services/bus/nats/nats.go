@@ -11,6 +11,7 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -83,6 +84,10 @@ type Bus struct {
 	// denial is the server's latest refusal of a permission, or nil.
 	denial atomic.Pointer[denial]
 
+	// warning runs warn. connectErr is the error of the latest failed attempt to open a socket.
+	warning    *time.Timer
+	connectErr atomic.Pointer[error]
+
 	mu struct {
 		sync.Mutex
 		queues map[*bus.Queue]*natsgo.Subscription
@@ -108,6 +113,8 @@ func Connect(c Config) (*Bus, error) {
 	}
 	b := &Bus{config: c, log: c.Log}
 	b.mu.queues = make(map[*bus.Queue]*natsgo.Subscription)
+	b.connectErr.Store(new(error))
+	b.warning = time.AfterFunc(warnAfter, b.warn)
 	o := natsgo.GetDefaultOptions()
 	o.Servers = c.URLs
 	o.Name = c.Name
@@ -135,6 +142,7 @@ func Connect(c Config) (*Bus, error) {
 		}
 		b.onLapse("the NATS client reported an error", err)
 	}
+	o.ReconnectErrCB = func(_ *natsgo.Conn, err error) { b.connectErr.Store(&err) }
 	o.ClosedCB = b.onClosed
 	b.options = o
 	// Hold the lock, so that onClosed cannot replace the connection before it is stored.
@@ -284,7 +292,19 @@ func (b *Bus) hear(q *bus.Queue, data []byte) {
 // onConnection records that the connection was established or lost.
 func (b *Bus) onConnection(connected bool, what string, err error) {
 	b.connected.Store(connected)
+	b.warning.Reset(warnAfter)
 	b.onLapse(what, err)
+}
+
+// warnAfter is how long NATS may be unreachable without a warning. It outlasts an ordinary restart.
+const warnAfter = 5 * time.Second
+
+// warn logs once a minute that no server is connected.
+func (b *Bus) warn() {
+	if conn := b.conn.Load(); conn != nil && conn.IsReconnecting() {
+		b.log.Warn("cannot reach an address; retrying", "addr", b.Servers(), "from", "--nats", "err", cmp.Or(conn.LastError(), *b.connectErr.Load()))
+		b.warning.Reset(time.Minute)
+	}
 }
 
 // onLapse tells every subscription that it may have missed something.
