@@ -104,7 +104,9 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/filesys"
 )
@@ -153,6 +155,7 @@ type Consensusd struct {
 	// unusable is why New has opened no log.
 	unusable error
 	peers    *heal.Peers
+	reach    *cluster.Reach
 	// process identifies this Consensusd to its peers and to gateways.
 	process uint64
 	// wasMember is true once a leader has treated this process as a member.
@@ -199,6 +202,7 @@ func New(cfg Config, deps Deps) (*Consensusd, error) {
 		metrics: sync.OnceValue(func() metrics { return newMetrics(deps.Metrics) }),
 		peers:   heal.NewPeers(members.Find(id.Member), members, deps.Dialer, deps.Router),
 	}
+	c.reach = &cluster.Reach{Dialer: deps.Dialer, Log: deps.Log, List: c.listAddresses}
 	c.PublishSettings(map[string]string{"election-timeout": cfg.ElectionTimeout.String()})
 	verdict, err := c.dir().ReadVerdict()
 	if errors.Is(err, fs.ErrPermission) {
@@ -229,10 +233,29 @@ func (c *Consensusd) Membership() (self uint64, rows []*consensuspb.Member) {
 	return st.MemberId, st.Members
 }
 
+// listAddresses lists the peers in the log's membership. A member without a usable log needs the configured peers.
+func (c *Consensusd) listAddresses(_ context.Context, a *cluster.Addresses) {
+	self, rows := c.Membership()
+	for _, m := range rows {
+		if addr, _ := membership.PeerAddress(m); m.Id != self { // the transport reports a malformed URL
+			a.AddMember(cluster.Consensusd, m, addr)
+		}
+	}
+	if self == 0 {
+		for _, m := range c.members.Without(c.firstID.Member) {
+			a.AddFlag(cluster.Consensusd, "--initial-cluster or --member", m.ConsensusAddress)
+		}
+	}
+}
+
+// Unreachable returns a finding for each address that the daemon cannot reach.
+func (c *Consensusd) Unreachable() diagnosis.List { return c.reach.Findings() }
+
 // Run blocks until ctx ends or the log cannot be written. A leader first transfers its leadership, within
 // one election timeout. Run returns errs.ErrMemberRemoved if the member was removed. If the log has lost
 // entries, a member with SelfHeal replaces itself, and any other member returns errs.ErrLogLost.
 func (c *Consensusd) Run(ctx context.Context) error {
+	defer c.reach.Start(ctx)()
 	for err := c.unusable; ; {
 		if in := c.current.Load(); in != nil {
 			if err = in.run(ctx); c.heals(err) {

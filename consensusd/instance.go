@@ -21,6 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/consensusd/internal/transport"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/filesys"
@@ -53,6 +54,8 @@ type instance struct {
 	process uint64
 	verdict *atomic.Pointer[bootstrap.Verdict]
 	peers   *heal.Peers
+	// reach is that of the Consensusd.
+	reach *cluster.Reach
 	// listed is the configured membership.
 	listed membership.List
 	// checkDirectory is that of the Consensusd.
@@ -147,7 +150,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	log := deps.Log.With("member", fmt.Sprintf("%x", id.Member))
 	in := &instance{cfg: cfg, log: log, metrics: m, dialer: deps.Dialer, storage: store, marker: marker, connected: make(chan struct{})}
 	in.process, in.wasMember, in.verdict, in.peers, in.listed = c.process, &c.wasMember, &c.verdict, c.peers, c.members
-	in.dir, in.checkDirectory, in.clientSettings = c.dir(), c.checkDirectory, &c.clientSettings
+	in.dir, in.checkDirectory, in.clientSettings, in.reach = c.dir(), c.checkDirectory, &c.clientSettings, c.reach
 	in.connect = sync.OnceFunc(func() { close(in.connected) })
 	if in.openedLast, err = store.LastIndex(); err != nil {
 		return err

@@ -124,7 +124,7 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 			return err
 		}
 		c.inquiry.Store(&consensuspb.InquireResponse{
-			Content: e.Content(), ClusterId: e.Cluster, Waits: string(e.Fault) + "; " + reason, Process: c.process, JoinOnly: e.JoinOnly,
+			Content: e.Content(), ClusterId: e.Cluster, Waits: string(e.Fault) + "; " + reason + c.reach.Reasons(), Process: c.process, JoinOnly: e.JoinOnly,
 		})
 		blocked.Set(1)
 		if waited >= max(logDue, listenTime) {

@@ -167,7 +167,7 @@ func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (
 	}
 	if r.GetWithCertificates() {
 		st.Certificates = trust.Expiries()
-		st.Findings = trust.Findings()
+		st.Findings = append(trust.Findings(), s.c.reach.Findings()...)
 	}
 	return st, nil
 }

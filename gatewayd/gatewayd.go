@@ -26,6 +26,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/dial"
 )
 
@@ -93,6 +94,7 @@ type Gatewayd struct {
 	seeds     []string
 	listeners *server.Listeners
 	directory *cluster.Directory
+	reach     *cluster.Reach
 
 	// serving closes when ready is set.
 	serving chan struct{}
@@ -150,8 +152,22 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	if g.directory = d.Directory; g.directory == nil {
 		g.directory = cluster.New(cluster.Config{Seeds: g.seeds, Local: c.LocalConsensus, Dialer: d.Dialer, Log: d.Log})
 	}
+	g.reach = &cluster.Reach{Dialer: d.Dialer, Log: d.Log, List: g.listAddresses}
 	return g, nil
 }
+
+// listAddresses lists the addresses of the members and the seeds.
+func (g *Gatewayd) listAddresses(_ context.Context, a *cluster.Addresses) {
+	view, flag := g.directory.View(), "--consensus"
+	if view.ClusterID == 0 {
+		flag += " (quartet up has such an address only with --split, and starts more gateways with --gateways)"
+	}
+	a.AddView(view)
+	a.AddFlag(cluster.Consensusd, flag, g.seeds...)
+}
+
+// Unreachable returns a finding for each address that the daemon cannot reach.
+func (g *Gatewayd) Unreachable() diagnosis.List { return g.reach.Findings() }
 
 // Addrs are the addresses that gRPC clients can connect to.
 func (g *Gatewayd) Addrs() []string {
@@ -166,6 +182,7 @@ func (g *Gatewayd) Register(grpc.ServiceRegistrar) {}
 // moment, and returns nil.
 func (g *Gatewayd) Run(ctx context.Context) error {
 	defer g.listeners.Close()
+	defer g.reach.Start(ctx)()
 	var observe daemon.Stage
 	if g.deps.Directory == nil {
 		observe = daemon.Stage{g.directory.Run}
@@ -198,7 +215,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	unbound, endStandby := context.WithCancel(ctx)
 	var standby sync.WaitGroup
 	standby.Go(func() {
-		newStandby(g.config, g.deps, g.listeners).RunUnbound(unbound, g.deps.Dialer, g.seeds, g.config.Member == LocalMember)
+		newStandby(g.config, g.deps, g.listeners).RunUnbound(unbound, g.reach, g.seeds, g.config.Member == LocalMember)
 	})
 	config := make(chan Config, 1)
 	go func() { config <- g.effectiveConfig(ctx) }() // both this and Select wait for unreachable members
@@ -210,7 +227,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 		return err
 	}
 	selector.Gateway.Settings = c.registeredSettings()
-	stages, ready, err := wire(c, g.deps, g.directory, g.listeners, selector, id, logs)
+	stages, ready, err := wire(c, g.deps, g.directory, g.reach, g.listeners, selector, id, logs)
 	if err != nil {
 		return err
 	}

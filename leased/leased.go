@@ -35,6 +35,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/consensus"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/session"
 )
@@ -61,6 +62,7 @@ type Leased struct {
 	index     *consensus.ReadIndexer
 	lessor    *lessor.Lessor
 	compactor *autocompact.Compactor
+	reach     *cluster.Reach
 }
 
 // New builds the daemon; it reaches nobody before Run.
@@ -80,6 +82,7 @@ func New(cfg Config, deps Deps) (*Leased, error) {
 			Seeds: append([]string{cfg.Consensus}, cfg.Seeds...), Local: cfg.Consensus, Dialer: deps.Dialer, Log: deps.Log,
 		})
 	}
+	l.reach = &cluster.Reach{Dialer: deps.Dialer, Log: deps.Log, List: l.listAddresses}
 	l.session = session.New(session.Config{Owner: "leased " + cfg.Consensus}, l.directory, deps.Log, deps.Metrics)
 	l.index = consensus.NewReadIndexer(l.directory, deps.Log)
 	l.lessor = lessor.New(lessor.Config{
@@ -97,6 +100,19 @@ func New(cfg Config, deps Deps) (*Leased, error) {
 	return l, nil
 }
 
+// listAddresses lists the addresses that the lessor needs. A gateway that shares the directory reports those of the members.
+func (l *Leased) listAddresses(_ context.Context, a *cluster.Addresses) {
+	a.AddFlag(cluster.Consensusd, "--consensus", l.cfg.Consensus)
+	a.AddFlag(cluster.Stored, "--store", l.cfg.Store)
+	if l.deps.Directory == nil {
+		a.AddView(l.directory.View())
+		a.AddFlag(cluster.Consensusd, "--seed", l.cfg.Seeds...)
+	}
+}
+
+// Unreachable returns a finding for each address that the daemon cannot reach.
+func (l *Leased) Unreachable() diagnosis.List { return l.reach.Findings() }
+
 // state is what the compactor goes by.
 func (l *Leased) state(ctx context.Context) (revision int64, primary bool) {
 	s, err := l.lessor.Status(ctx)
@@ -108,13 +124,14 @@ func (l *Leased) state(ctx context.Context) (revision int64, primary bool) {
 
 // Register adds the services Lessor and Statuses.
 func (l *Leased) Register(r grpc.ServiceRegistrar) {
-	s := &server{lessor: l.lessor, directory: l.directory, stalled: l.session.Stalled, store: l.cfg.Store}
+	s := &server{lessor: l.lessor, directory: l.directory, stalled: l.session.Stalled, store: l.cfg.Store, reach: l.reach}
 	leasepb.RegisterLessorServer(r, s)
 	leasepb.RegisterStatusesServer(r, s)
 }
 
 // Run blocks until ctx ends, and then returns nil.
 func (l *Leased) Run(ctx context.Context) error {
+	defer l.reach.Start(ctx)()
 	var observe daemon.Stage
 	if l.deps.Directory == nil {
 		observe = daemon.Stage{l.directory.Run}

@@ -34,6 +34,7 @@ type server struct {
 	leasepb.UnimplementedStatusesServer
 	lessor    *lessor.Lessor
 	directory *cluster.Directory
+	reach     *cluster.Reach
 	stalled   func() bool // the Stalled method of the session
 	store     string      // the address of the local store
 }
@@ -161,7 +162,7 @@ func (s *server) GetStatus(ctx context.Context, r *leasepb.GetStatusRequest) (*l
 	res, err := s.lessor.Status(ctx)
 	if err == nil && r.GetWithCertificates() {
 		res.Certificates = trust.Expiries()
-		res.Findings = trust.Findings()
+		res.Findings = append(trust.Findings(), s.reach.Findings()...)
 		res.Release = version.Release
 		res.StoreAddress = s.store
 	}

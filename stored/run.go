@@ -15,8 +15,10 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
 	dirlayout "github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/keyspace"
@@ -79,6 +81,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 		s.planSwap(present)
 	}
 	s.receiver = &transfer.Receiver{Dialer: deps.Dialer, Log: deps.Log, Consensus: cfg.MemberConsensus}
+	s.reach = &cluster.Reach{Dialer: deps.Dialer, Log: deps.Log, List: s.listAddresses}
 	s.metrics = newMetrics(deps.Metrics, s.status, s.keyspaceBytes, s.keyspaceComplete, s.rowStats)
 	s.scrubber.Interval, s.scrubber.Log, s.scrubber.Bytes = cfg.ScrubInterval, s.log, s.metrics.scrubbed
 	if deps.Bus == nil && cfg.NATS != "" {
@@ -99,6 +102,23 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	return s, nil
 }
+
+// listAddresses lists the addresses that the store needs. It needs the other stores only for a state transfer.
+func (s *Stored) listAddresses(ctx context.Context, a *cluster.Addresses) {
+	a.AddFlag(cluster.Consensusd, "--member-consensus", s.config.MemberConsensus...)
+	if s.waiting.Load() == nil && s.transfer.Load() == nil {
+		return
+	}
+	local, _ := s.receiver.Local(ctx) // without a response, the members are unknown
+	for _, m := range transfer.Members(local) {
+		if m.Id != local.MemberId {
+			a.AddMember(cluster.Stored, m, m.StoreAddress)
+		}
+	}
+}
+
+// Unreachable returns a finding for each address that the daemon cannot reach.
+func (s *Stored) Unreachable() diagnosis.List { return s.reach.Findings() }
 
 // begin starts the first instance unless the store is fenced or must swap its engine. The data directory must be locked.
 func (s *Stored) begin() error {
@@ -222,6 +242,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 // that still need it fail.
 func (s *Stored) Run(ctx context.Context) error {
 	defer s.close()
+	defer s.reach.Start(ctx)()
 	for {
 		rows, err := s.runInstance(ctx)
 		if err != nil || rows == nil {

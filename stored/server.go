@@ -178,7 +178,7 @@ func (s *Stored) GetStatus(_ context.Context, r *storepb.GetStatusRequest) (*sto
 	status := s.status(!r.GetWithoutDiskBytes())
 	if r.GetWithCertificates() {
 		status.Certificates = trust.Expiries()
-		status.Findings = trust.Findings()
+		status.Findings = append(trust.Findings(), s.Unreachable()...)
 		status.Release = version.Release
 		status.DiskLow = s.diskLow()
 	}

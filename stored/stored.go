@@ -50,6 +50,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/trust"
@@ -96,6 +97,7 @@ type Stored struct {
 	swapTo   *datadir.Dir // dir with the configured engine, until the swap; no instance starts before that
 	metrics  *metrics
 	receiver *transfer.Receiver
+	reach    *cluster.Reach
 	closeBus func()      // nil unless the store made the bus
 	release  func()      // of the data directory; nil before it is held
 	locked   os.FileInfo // the directory that release unlocks

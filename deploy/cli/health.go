@@ -18,9 +18,12 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
@@ -41,6 +44,7 @@ func healthCommand() *cobra.Command {
 		Use:   "health ADDRESS",
 		Short: "Check whether a daemon is serving",
 		Long: `Calls the gRPC health service (grpc.health.v1) of the daemon at ADDRESS, which has the form host:port.
+It warns of each address that this daemon cannot reach, which does not change the exit status.
 For an address of the form nats://host:port, it connects to that NATS server instead.
 For an http:// URL, such as that of /readyz, it expects the status 200.
 The exit status is 0 if the server is serving, and 1 otherwise.`,
@@ -144,6 +148,7 @@ func checkHTTP(ctx context.Context, url string) error {
 	return nil
 }
 
+// checkHealth calls the gRPC health service. For a daemon that is serving, it prints the addresses that the daemon cannot reach.
 func checkHealth(ctx context.Context, addr string, secure *tls.Config) error {
 	creds := insecure.NewCredentials()
 	if secure != nil {
@@ -154,12 +159,16 @@ func checkHealth(ctx context.Context, addr string, secure *tls.Config) error {
 		return err
 	}
 	defer conn.Close()
-	resp, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	var trailer metadata.MD
+	resp, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{}, grpc.Trailer(&trailer))
 	if err != nil {
 		return err
 	}
 	if resp.Status != healthpb.HealthCheckResponse_SERVING {
 		return errors.New("the daemon reports the status " + resp.Status.String())
+	}
+	for _, detail := range trailer.Get(daemon.UnreachableTrailer) {
+		fmt.Fprintln(os.Stderr, "warning: the daemon", keytext.Escape([]byte(detail)))
 	}
 	return nil
 }

@@ -62,12 +62,6 @@ func UntilAlive(now time.Time) time.Duration {
 	return next.Sub(now)
 }
 
-// Who has not reached any member says why after unreachedAfter, and again each unreachedEvery.
-const (
-	unreachedAfter = 3 * time.Second
-	unreachedEvery = time.Minute
-)
-
 // Directory knows the members of one cluster and who leads it. Its methods are
 // safe for concurrent use and never block, except Run and WaitLeader.
 type Directory struct {
@@ -353,19 +347,12 @@ type event struct {
 	noLog bool
 }
 
-// observe passes the statuses of one consensusd to Run until ctx ends. A consensusd that waits for a log logs its own warning.
+// observe passes the statuses of one consensusd to Run, and the end of each stream, until ctx ends.
 func (d *Directory) observe(ctx context.Context, addr string) {
-	warnAt := time.Now().Add(unreachedAfter)
 	d.repeat(ctx, func(heard func()) {
 		err := d.observeOnce(ctx, addr, heard)
-		noLog := errors.Is(err, errs.ErrNotReady)
-		if d.View().ClusterID == 0 && time.Now().After(warnAt) && ctx.Err() == nil && !noLog {
-			warnAt = time.Now().Add(unreachedEvery)
-			d.log.Warn("no member has been reached yet; retrying (check that the address belongs to a consensusd and that the TLS flags match; "+
-				"quartet up has no such address without --split, and starts more gateways with --gateways)", "peer", addr, "err", err)
-		}
 		d.log.Debug("the status stream of a member ended; reconnecting", "peer", addr, "err", err)
-		d.report(ctx, event{addr: addr, noLog: noLog})
+		d.report(ctx, event{addr: addr, noLog: errors.Is(err, errs.ErrNotReady)})
 	})
 }
 

@@ -24,7 +24,9 @@ import (
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 
+	"github.com/quartet-kv/quartet/services/diagnosis"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/internal/mtls"
 	"github.com/quartet-kv/quartet/services/keytext"
@@ -47,6 +49,26 @@ type Service interface {
 type healthReporter interface {
 	// ReportHealth is called once, before Run. The status is SERVING until the service calls set.
 	ReportHealth(set func(serving bool))
+}
+
+// UnreachableTrailer is the trailer of a gRPC health response that names the addresses which the daemon cannot reach.
+const UnreachableTrailer = "quartet-unreachable-bin"
+
+// healthServer adds UnreachableTrailer for the services that have a method Unreachable.
+type healthServer struct {
+	*health.Server
+	services []Service
+}
+
+func (h healthServer) Check(ctx context.Context, r *healthpb.HealthCheckRequest) (*healthpb.HealthCheckResponse, error) {
+	for _, s := range h.services {
+		if s, ok := s.(interface{ Unreachable() diagnosis.List }); ok {
+			for _, f := range s.Unreachable() {
+				_ = grpc.SetTrailer(ctx, metadata.Pairs(UnreachableTrailer, f.Detail)) // it fails only after the call has ended
+			}
+		}
+	}
+	return h.Server.Check(ctx, r)
 }
 
 // Env is what a process gives to its Service.
@@ -260,7 +282,7 @@ func Serve(ctx context.Context, front Front, log *slog.Logger, services ...Servi
 func serve(ctx context.Context, lis net.Listener, front Front, log *slog.Logger, services ...Service) error {
 	server := NewServer(front.serverOptions()...)
 	state := health.NewServer()
-	healthpb.RegisterHealthServer(server, state)
+	healthpb.RegisterHealthServer(server, healthServer{state, services})
 	for _, s := range services {
 		s.Register(server)
 		if r, ok := s.(healthReporter); ok {

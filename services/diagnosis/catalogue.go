@@ -129,5 +129,8 @@ var (
 		Remedy: "use the stricter setting, unless the difference is intended"})
 	RiskySetting = declare(Kind{Name: "configuration", Severity: Warning, Subject: "configuration of NAME",
 		When: "A member has an outdated member list, an open peer port beside auth, or a password for root without auth. The finding says what to change."})
+	Unreachable = declare(Kind{Name: "address", Severity: Warning, Subject: "address NAME",
+		When:   "A daemon has been unable to reach an address for about 5 seconds.",
+		Remedy: "start the daemon at that address, or correct the address where it comes from; otherwise check the network and the TLS flags"})
 	BackupCurrent = declare(Kind{Name: "backup", Severity: Info, Subject: "backup", When: "The backup is current."})
 )

@@ -48,7 +48,7 @@ func Join(self *consensuspb.Member, seeds []*consensuspb.Member, d dial.Dialer) 
 			}
 		}
 		if clock.Sleep(ctx, joinPause) != nil { // a follower may not have applied the addition yet
-			return membership.Identity{}, node.Meta{}, fmt.Errorf("join the cluster: %w", err)
+			return membership.Identity{}, node.Meta{}, fmt.Errorf("join the cluster in --initial-cluster or --member: %w", err)
 		}
 	}
 }

@@ -53,13 +53,20 @@ func staleGet(ctx context.Context, kv etcdserverpb.KVClient, key string) (string
 }
 
 func (g *gateway) passes(t *testing.T, path string) bool {
+	code, _ := g.get(t, path)
+	return code == http.StatusOK
+}
+
+func (g *gateway) get(t *testing.T, path string) (code int, body string) {
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return g.dial(ctx, addr) }}
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://gateway"+path, nil)
 	check(t, err)
 	resp, err := transport.RoundTrip(r)
 	check(t, err)
-	check(t, resp.Body.Close())
-	return resp.StatusCode == http.StatusOK
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	check(t, err)
+	return resp.StatusCode, string(text)
 }
 
 func TestDetachedGatewayServesAndContinues(t *testing.T) {

@@ -123,6 +123,9 @@ func (h *Checks) Cause(ctx context.Context) string {
 	return ""
 }
 
+// Unreachable implements httpapi.Checker.
+func (h *Checks) Unreachable() string { return h.Overview.Reach.Reasons() }
+
 // stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
 const stallCheckMax = time.Second
 

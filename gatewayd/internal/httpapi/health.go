@@ -28,6 +28,8 @@ type Checker interface {
 	LacksStores(context.Context) bool
 	// Cause returns a suffix for an error that says why requests fail, or "".
 	Cause(context.Context) string
+	// Unreachable returns a suffix for an error that names the addresses which the gateway cannot reach, or "".
+	Unreachable() string
 	// WriteStall returns why writes do not complete, or "".
 	WriteStall(context.Context) string
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
@@ -123,6 +125,7 @@ func (c checks) serveChecks(w http.ResponseWriter, r *http.Request, kind string,
 		}
 	}
 	if failed {
+		reasons.WriteString(strings.TrimPrefix(c.Unreachable(), "; "))
 		http.Error(w, reasons.String(), http.StatusServiceUnavailable)
 		return
 	}
@@ -134,7 +137,7 @@ func (c checks) serveChecks(w http.ResponseWriter, r *http.Request, kind string,
 	fmt.Fprint(w, "ok\n")
 }
 
-// serveHealth is /health, the older one: alarms, leader, and a read.
+// serveHealth serves /health, which checks the alarms, the leader and a read.
 func (c checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	if !isGet(w, r) {
 		return
@@ -142,6 +145,9 @@ func (c checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	reason := c.unhealthy(r.Context(), query["exclude"], query.Get("serializable") == "true")
 	c.Count("health", "", reason == "")
+	if reason != "" && !strings.HasPrefix(reason, "ALARM") { // no address causes an alarm
+		reason += c.Unreachable()
+	}
 	writeHealth(w, reason)
 }
 

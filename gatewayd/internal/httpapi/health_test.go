@@ -27,6 +27,7 @@ func (s memberState) CaughtUp(context.Context, logid.ID) error                  
 func (s memberState) Read(context.Context, bool) (logid.ID, error)              { return logid.ID{}, s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
 func (memberState) LacksStores(context.Context) bool                            { return false }
+func (memberState) Unreachable() string                                         { return "" }
 func (memberState) Cause(context.Context) string                                { return "" }
 func (s memberState) WriteStall(context.Context) string                         { return s.stall }
 func (memberState) HasLeader() bool                                             { return true }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -16,28 +17,47 @@ import (
 // It is shorter than the 30 days at which cert-manager renews by default.
 const expiryNotice = 28 * 24 * time.Hour
 
-// addPorts adds what each process has found about its ports, and names the process in the subject. daemons has the
-// responses of c.Members. local has the findings of this process, which count even if no daemon has passed them on.
-func (all *findings) addPorts(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState, local []*gatewaypb.Finding) {
+// addReported adds what the processes have found themselves. An unreachable address gets one finding that lists the daemons.
+// Any other finding gets its process in the subject. daemons has the responses of c.Members. local has the findings of
+// this process, whose gateway has the name self. They count even if no daemon has passed them on.
+func (all *findings) addReported(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState, self string, local []*gatewaypb.Finding) {
 	holders := map[string][]string{} // by subject and detail; daemons share processes and files
-	add := func(holder string, found []*gatewaypb.Finding) {
+	var addresses diagnosis.List     // without duplicates
+	add := func(holder, daemon string, found []*gatewaypb.Finding) {
 		for _, f := range found {
-			key := f.Subject + f.Detail
-			if !slices.Contains(holders[key], holder) {
+			switch key := f.Subject + f.Detail; {
+			case diagnosis.Unreachable.Is(f) && !slices.Contains(holders[key], daemon):
+				if holders[key] = append(holders[key], daemon); len(holders[key]) == 1 {
+					addresses = append(addresses, f)
+				}
+			case !diagnosis.Unreachable.Is(f) && !slices.Contains(holders[key], holder):
 				holders[key] = append(holders[key], holder)
 				all.Forward(f, f.Subject+" of "+holder, f.Detail)
 			}
 		}
 	}
 	for i, m := range c.Members {
-		add(cmp.Or(m.Name, m.Id), slices.Concat(daemons[i].ordered.GetFindings(), daemons[i].kept.GetFindings(), daemons[i].lent.GetFindings()))
+		name := cmp.Or(m.Name, m.Id)
+		add(name, "consensusd "+name, daemons[i].ordered.GetFindings())
+		add(name, "stored "+name, daemons[i].kept.GetFindings())
+		add(name, "leased "+name, daemons[i].lent.GetFindings())
 	}
 	for _, name := range slices.Sorted(maps.Keys(gateways)) {
 		if time.Duration(gateways[name].AgeMs)*time.Millisecond <= silenceMax {
-			add("gateway "+name, gateways[name].Findings)
+			add("gateway "+name, "gatewayd "+name, gateways[name].Findings)
 		}
 	}
-	add("this gateway", slices.DeleteFunc(local, func(f *gatewaypb.Finding) bool { return holders[f.Subject+f.Detail] != nil }))
+	passedOn := func(f *gatewaypb.Finding) bool {
+		return holders[f.Subject+f.Detail] != nil && !diagnosis.Unreachable.Is(f)
+	}
+	add("this gateway", "gatewayd "+self, slices.DeleteFunc(local, passedOn))
+	details := map[string][]string{} // by subject
+	for _, f := range addresses {
+		details[f.Subject] = append(details[f.Subject], strings.Join(holders[f.Subject+f.Detail], ", ")+" "+f.Detail)
+	}
+	for _, subject := range slices.Sorted(maps.Keys(details)) {
+		all.Forward(addresses[0], subject, strings.Join(details[subject], "; "))
+	}
 }
 
 // addCertificates sets c.CertificatesExpire, and reports each certificate that expires soon, also in the warning of its

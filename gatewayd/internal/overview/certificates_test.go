@@ -18,7 +18,7 @@ func TestEachFindingAboutAPortNamesItsProcessOnce(t *testing.T) {
 		return all
 	}
 	var found findings
-	found.addPorts(
+	found.addReported(
 		&gatewaypb.Cluster{Members: []*gatewaypb.Member{{Name: "m1"}, {Name: "m2"}, {Name: "down"}}},
 		[]answers{
 			{ordered: &consensuspb.Status{Findings: about("a", "a")}, kept: &storepb.Status{Findings: about("a", "b")}},
@@ -26,7 +26,7 @@ func TestEachFindingAboutAPortNamesItsProcessOnce(t *testing.T) {
 			{},
 		},
 		map[string]*storepb.GatewayState{"g": {Findings: about("c")}, "dead": {Findings: about("d"), AgeMs: 2 * silenceMax.Milliseconds()}},
-		about("a", "c", "e", "e"),
+		"g", about("a", "c", "e", "e"),
 	)
 	var got []string
 	for _, f := range found.List {

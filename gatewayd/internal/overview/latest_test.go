@@ -46,7 +46,7 @@ func (s *loneStore) GetStatus(ctx context.Context, _ *storepb.GetStatusRequest, 
 func TestFrozenMemberDoesNotDelayStaleSummary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &loneStore{}
-		s, request := &Server{Directory: store}, &gatewaypb.GetRequest{AllowStale: true}
+		s, request := &Server{Directory: store, Reach: new(cluster.Reach)}, &gatewaypb.GetRequest{AllowStale: true}
 		s.Reports = func(context.Context, bool) (fleet.Reports, error) { return fleet.Reports{}, errDown }
 		s.Stalled = func() bool { return false }
 		s.Read = func(context.Context, bool) (logid.ID, error) { return logid.ID{}, errDown }

@@ -63,6 +63,9 @@ type Server struct {
 	Read func(ctx context.Context, serializable bool) (logid.ID, error)
 	// Stalled is the Stalled method of the gateway's session.
 	Stalled func() bool
+	// Name and Reach are those of the local gateway.
+	Name  string
+	Reach *cluster.Reach
 	// RequiresCertificates is true if the local gateway verifies client certificates.
 	RequiresCertificates bool
 	// BackupFile is the file in which a backup records its progress, or "".
@@ -116,7 +119,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 		detail := "is missing, keeps changing or cannot write, so keep-alives may fail, and leases and locks no longer expire"
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
 	}
-	found.addPorts(summary, all, reports.States, trust.Findings())
+	found.addReported(summary, all, reports.States, s.Name, append(trust.Findings(), s.Reach.Findings()...))
 	if s.AuthEnabled != nil && !s.AuthEnabled() {
 		warnOfOpenCluster(summary.Members, all)
 	}

@@ -17,8 +17,10 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/httpapi"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 const (
@@ -47,16 +49,17 @@ func (s Standby) Run(ctx context.Context, reason string) {
 
 // RunUnbound serves from the moment when a seed waits for a Raft log until ctx ends. A gateway outside a member also
 // serves while its seeds are silent, so that its liveness probe passes during their outage.
-func (s Standby) RunUnbound(ctx context.Context, dialer dial.Dialer, seeds []string, inMember bool) {
+func (s Standby) RunUnbound(ctx context.Context, reach *cluster.Reach, seeds []string, inMember bool) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	var reason atomic.Pointer[string]
 	for pause := standbyDelay; clock.Sleep(ctx, pause) == nil; pause = inquireInterval {
-		waits := inquire(ctx, dialer, seeds)
+		waits := inquire(ctx, reach.Dialer, seeds)
 		if inMember && waits == "" && reason.Load() == nil {
 			continue
 		}
-		previous := reason.Swap(new(cmp.Or(waits, "the gateway is not bound to a member yet; check that a consensusd runs at "+strings.Join(seeds, " or "))))
+		hint := cmp.Or(reach.Reasons(), "; check that a consensusd runs at "+keytext.HidePasswords(strings.Join(seeds, " or ")))
+		previous := reason.Swap(new(cmp.Or(waits, "the gateway is not bound to a member yet"+hint)))
 		if previous == nil {
 			serving.Go(func() { s.serve(ctx, func() string { return *reason.Load() }) })
 		}

@@ -70,19 +70,22 @@ type Peer struct {
 	Status *storepb.Status // as of the call to Peers
 }
 
+// Members returns the membership in the local member's status, or the later one of a snapshot for which that member waits.
+func Members(local *consensuspb.Status) []*consensuspb.Member {
+	if len(local.GetSnapshotMembers()) > 0 {
+		return local.SnapshotMembers
+	}
+	return local.GetMembers()
+}
+
 // Peers returns the other members' stores that respond and have no different history, and the status of the local member.
-// If that member waits for a snapshot with a later membership, that membership counts.
 func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, error) {
 	c, err := r.Local(ctx) // the other members may have a different history
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", r.Consensus[0], err)
 	}
-	members := c.Members
-	if len(c.SnapshotMembers) > 0 {
-		members = c.SnapshotMembers
-	}
 	var all []Peer
-	for _, m := range members {
+	for _, m := range Members(c) {
 		if m.Id == c.MemberId || m.StoreAddress == "" {
 			continue
 		}
