@@ -3,7 +3,6 @@ package acceptance
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -190,7 +189,6 @@ func TestHealthChecksFail(t *testing.T) {
 			t.Helper()
 			for end := time.Now().Add(resumeWithin); ; time.Sleep(50 * time.Millisecond) { // the pause between two looks
 				out, _ := w.curl(path, "--max-time", "0.5", "--write-out", " %{http_code}").Output() // a read waits for the leader
-				out = regexp.MustCompile(`; cannot reach [^"]*`).ReplaceAll(out, nil)                // Quartet adds this to etcd's reason
 				if got := strings.Join(strings.Fields(string(out)), " "); got == want {
 					return
 				} else if time.Now().After(end) {

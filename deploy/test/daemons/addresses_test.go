@@ -153,7 +153,7 @@ func TestUnreachableAddressIsNamedWithItsOrigin(t *testing.T) {
 		{"gatewayd g", "old:1", "", "--consensus", refused},
 		{"gatewayd g", "user:secret@c2:1", "", "--consensus", "the address of a daemon cannot have a password"},
 		{"gatewayd g", "s1:1", "silent", "store= of member m1" + byMember, "context deadline exceeded"},
-		{"leased m0, gatewayd g", "l2:1", "s2:1", "lease= of member m2" + byMember, "the server at this address is no leased"},
+		{"gatewayd g, leased m0", "l2:1", "s2:1", "lease= of member m2" + byMember, "the server at this address is no leased"},
 		{"leased m1", "old:1", "", "--seed", refused},
 		{"leased m1", "c1:1", "", "--consensus", refused},
 		{"leased m1", "s1:1", "c1:1", "--store", "the server at this address is no stored"},

@@ -145,7 +145,7 @@ func (c checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	reason := c.unhealthy(r.Context(), query["exclude"], query.Get("serializable") == "true")
 	c.Count("health", "", reason == "")
-	if reason != "" && !strings.HasPrefix(reason, "ALARM") { // no address causes an alarm
+	if strings.Contains(reason, ":") { // the other reasons are fixed texts of etcd, which scripts compare
 		reason += c.Unreachable()
 	}
 	writeHealth(w, reason)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -16,49 +15,6 @@ import (
 // expiryNotice is how long a certificate is reported before it expires, as in the alert QuartetCertificateExpires.
 // It is shorter than the 30 days at which cert-manager renews by default.
 const expiryNotice = 28 * 24 * time.Hour
-
-// addReported adds what the processes have found themselves. An unreachable address gets one finding that lists the daemons.
-// Any other finding gets its process in the subject. daemons has the responses of c.Members. local has the findings of
-// this process, whose gateway has the name self. They count even if no daemon has passed them on.
-func (all *findings) addReported(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState, self string, local []*gatewaypb.Finding) {
-	holders := map[string][]string{} // by subject and detail; daemons share processes and files
-	var addresses diagnosis.List     // without duplicates
-	add := func(holder, daemon string, found []*gatewaypb.Finding) {
-		for _, f := range found {
-			switch key := f.Subject + f.Detail; {
-			case diagnosis.Unreachable.Is(f) && !slices.Contains(holders[key], daemon):
-				if holders[key] = append(holders[key], daemon); len(holders[key]) == 1 {
-					addresses = append(addresses, f)
-				}
-			case !diagnosis.Unreachable.Is(f) && !slices.Contains(holders[key], holder):
-				holders[key] = append(holders[key], holder)
-				all.Forward(f, f.Subject+" of "+holder, f.Detail)
-			}
-		}
-	}
-	for i, m := range c.Members {
-		name := cmp.Or(m.Name, m.Id)
-		add(name, "consensusd "+name, daemons[i].ordered.GetFindings())
-		add(name, "stored "+name, daemons[i].kept.GetFindings())
-		add(name, "leased "+name, daemons[i].lent.GetFindings())
-	}
-	for _, name := range slices.Sorted(maps.Keys(gateways)) {
-		if time.Duration(gateways[name].AgeMs)*time.Millisecond <= silenceMax {
-			add("gateway "+name, "gatewayd "+name, gateways[name].Findings)
-		}
-	}
-	passedOn := func(f *gatewaypb.Finding) bool {
-		return holders[f.Subject+f.Detail] != nil && !diagnosis.Unreachable.Is(f)
-	}
-	add("this gateway", "gatewayd "+self, slices.DeleteFunc(local, passedOn))
-	details := map[string][]string{} // by subject
-	for _, f := range addresses {
-		details[f.Subject] = append(details[f.Subject], strings.Join(holders[f.Subject+f.Detail], ", ")+" "+f.Detail)
-	}
-	for _, subject := range slices.Sorted(maps.Keys(details)) {
-		all.Forward(addresses[0], subject, strings.Join(details[subject], "; "))
-	}
-}
 
 // addCertificates sets c.CertificatesExpire, and reports each certificate that expires soon, also in the warning of its
 // member. A gateway's certificate counts for the member to which it is bound. daemons has the responses of c.Members.
