@@ -45,18 +45,16 @@ finish() {
   if ! output=$(await_status) && ! is_login_refused "$output"; then
     started=$(containers "${backend[@]}")
     ! keeps_exiting || give_up 'the cluster is healthy'
-    [[ ${clients[0]} == "$single" ]] || await 'all members are healthy' members_healthy 123
-    output=$(await_status) || true
+    [[ ${clients[0]} == "$single" ]] || await_members
+    output=$(await_status) || verdict=degraded
   fi
   if is_login_refused "$output"; then
     [[ $(service_config "${servers[0]}" | protections) != *ROOT_PASSWORD* ]] || fail "$output" "$login_advice"
     verdict='running, but its status is unknown'
     printf '\n%s\n' "Auth is enabled. $login_advice"
-  elif grep -q '^Degraded: ' <<<"$output"; then
-    verdict=degraded
+  elif [[ $verdict == degraded ]]; then
+    [[ $output == *'Degraded: '* ]] || fail "$output"
     printf '\n%s\n' "$output"
-  elif ! grep -q '^Healthy: ' <<<"$output"; then
-    fail "$output"
   fi
   summarize "$1" "$verdict" "${servers[0]}" "${clients[@]}"
 }
@@ -75,6 +73,7 @@ single=${prefix}single
 backup=${prefix}backup
 compact=("$prefix"member-{1,2,3})
 backend=("$prefix"{nats,{consensusd,stored,leased}-{1,2,3}})
+new_image=$(service_config "${prefix}certs" | sed -n 's/^    image: //p')
 replicas=$(sed -n "s/.*--scale[= ]$gateway=\([0-9]*\).*/\1/p" <<<"$*")
 replicas=${replicas:-$(service_config "$gateway" | sed -n 's/^ *replicas://p' | tr -dc 0-9)}
 

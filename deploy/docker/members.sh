@@ -1,14 +1,22 @@
-# The steps of apply.sh that restart the members one at a time.
+# The steps of apply.sh that restart the members one at a time. "quartet member" decides when, and in which order.
 
-# These select the cluster that "status" asks. The containers of "clients" have credentials, and "servers" serve the API.
+# These select the cluster to ask. The containers of "clients" have credentials, and "servers" serve the API.
 select_split() { clients=(quartet); servers=("$gateway"); }
 select_members() { clients=("$@"); servers=("$@"); }
 
-# status prints the cluster's status. After a change of the password or of TLS, only a new container can obtain it.
-status() {
-  local id
-  for id in $(running "${clients[@]}"); do docker exec "$id" quartet status 2>/dev/null && return; done
-  run_once --no-deps --entrypoint=/quartet "${clients[0]}" status --endpoints="$(printf '%s:2379\n' "${servers[@]}" | paste -sd, -)"
+# ask ARGUMENT... runs a client command of the new image, because a running container may have an older release. It borrows
+# the credentials of a container that reaches the cluster. After a change of the password or of TLS, only the new ones work.
+ask() {
+  local id endpoints
+  endpoints=$(printf '%s:2379\n' "${servers[@]}" | paste -sd, -)
+  for id in $(running "${clients[@]}"); do
+    docker exec "$id" quartet status &>/dev/null || continue
+    environment_of "$id" | grep -E '^QUARTET_(USER|CACERT|CERT|KEY)=' |
+      docker run --rm --env-file=/dev/stdin --volumes-from="$id:ro" --network="container:$id" --cap-drop=ALL \
+        --entrypoint=/quartet "$new_image" "$@" --endpoints="127.0.0.1:2379,$endpoints" 2>&1
+    return
+  done
+  run_once --no-deps --entrypoint=/quartet "${clients[0]}" "$@" --endpoints="$endpoints"
 }
 
 is_login_refused() { [[ $1 == *'user name is empty'* || $1 == *'authentication failed'* ]]; }
@@ -16,39 +24,27 @@ is_login_refused() { [[ $1 == *'user name is empty'* || $1 == *'authentication f
 # require_login KIND... fails before any change if members must restart, but nobody could ask whether they are healthy.
 require_login() {
   local output
-  [[ $(for n in 1 2 3; do changed_in "$n" "$@"; done) ]] || return 0
-  output=$(status) || ! is_login_refused "$output" || fail "$output" "$login_advice"
+  [[ $(changed_in '1 2 3' "$@") ]] || return 0
+  output=$(ask status) || ! is_login_refused "$output" || fail "$output" "$login_advice"
 }
 
-# members_healthy takes the digits of members. They must also have applied all that the leader had committed before.
-members_healthy() {
-  local commit
-  commit=$(status | awk '/^m[123] / && $3 == "leader" { print $4 }' | sort -n | tail -1)
-  [[ $commit && $(status | awk -v commit="$commit" '$4 - $5 >= commit' | grep -c "^m[$1] .* healthy$") == "${#1}" ]]
-}
+await_members() { await 'all members are healthy' ask member ok-to-stop --strict --wait=5s; }
 
-# sort_members puts an unhealthy member first, and the leader last.
-sort_members() {
-  order=($(status | awk '/^m[123] / && !seen[$1]++ { print ($NF == "healthy") ($3 == "leader"), $4, $1 }' | sort -k1,1 -k2n | cut -dm -f2))
-  ((${#order[@]} == 3))
-}
-
-# changed_in DIGIT KIND... prints the changed services of one member.
-changed_in() { changed $(printf "$prefix%s-$1 " "${@:2}"); }
+# changed_in DIGITS KIND... prints the changed services of some members.
+changed_in() { changed $(for n in $1; do printf "$prefix%s-$n " "${@:2}"; done); }
 
 # roll STEP... restarts the changed services of one member at a time. A step lists the kinds of services that restart together.
 roll() {
   local n step services
-  [[ $(for n in 1 2 3; do changed_in "$n" $*; done) ]] || return 0
-  await 'the cluster reports its members' sort_members
-  for n in "${order[@]}"; do
-    [[ $(changed_in "$n" $*) ]] || continue
+  [[ $(changed_in '1 2 3' $*) ]] || return 0
+  await 'the cluster reports its members' ask member restart-order --wait=5s
+  for n in $(sed -n 's/^m\([123]\)$/\1/p' <<<"$awaited") 1 2 3; do # a member that the order lacks must not be left out
     for step; do
       services=$(changed_in "$n" $step)
       [[ $services ]] || continue
-      await "the members other than m$n are healthy" members_healthy "$(tr -d "$n" <<<123)"
+      await "m$n may stop" ask member ok-to-stop --strict --wait=5s "m$n"
       up Restarting $services
     done
-    await 'all members are healthy' members_healthy 123
   done
+  await_members
 }

@@ -4,14 +4,13 @@ login_advice="Set QUARTET_ROOT_PASSWORD to root's current password, so that this
 
 # protections reads variables, as in an environment or a Compose file, and prints the kinds that clients must match.
 protections() { sed -nE "/(=|: \"\"|: '')\$/d; s/^ *QUARTET_(GATEWAYD|MEMBER)_(CERT_FILE|TRUSTED_CA_FILE|ROOT_PASSWORD)[=:].*/\2/p" | sort -u; }
-protections_of() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$1" | protections; }
 
 # announce names the changes that clients will notice.
 announce() {
   local service id
   for service in $(changed "$gateway" "${compact[@]}" "$single"); do
     for id in $(running "$service"); do
-      [[ $(protections_of "$id") == "$(service_config "$service" | protections)" ]] ||
+      [[ $(environment_of "$id" | protections) == "$(service_config "$service" | protections)" ]] ||
         echo 'Note: a change of TLS or auth cannot avoid a pause. Each client fails until it has the new settings.'
     done
   done | uniq
@@ -32,10 +31,11 @@ give_up() {
     "If several members need the new settings to recover, restart them together: ${program[*]} up --detach"
 }
 
-# explain prints the cluster's status, and the last log lines of each container that is in trouble.
+# explain prints the reason for a wait, the cluster's status, and the last log lines of each container that is in trouble.
 explain() {
   local filter name
-  status || true
+  [[ ! $awaited ]] || printf '%s\n\n' "$awaited"
+  ask status || true
   for filter in status=restarting health=unhealthy; do
     for name in $(docker ps --format '{{.Names}}' --filter=label=com.docker.compose.project="$project" --filter="$filter"); do
       printf '\n%s is %s. Its log ends with:\n' "$name" "${filter#*=}"

@@ -61,6 +61,8 @@ are_healthy() { [[ $(docker inspect --format '{{.State.Status}} {{.State.Health.
 # remove [ID...] stops and deletes containers.
 remove() { (($# == 0)) || quietly docker rm $(docker stop "$@"); }
 
+environment_of() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$1"; }
+
 # has_fixed_port ID... succeeds if a second container of the same service could not publish its ports.
 has_fixed_port() { [[ $(docker inspect --format '{{range .HostConfig.PortBindings}}{{range .}}{{.HostPort}}{{end}}{{end}}' "$@") == *[1-9]* ]]; }
 
@@ -71,10 +73,10 @@ keeps_exiting() {
   ((${restarts:-0} >= restarts_max))
 }
 
-# await WHAT COMMAND... repeats a command until it succeeds.
+# await WHAT COMMAND... repeats a command until it succeeds. "awaited" has the command's latest output.
 await() {
   local began=$SECONDS explained=
-  until "${@:2}"; do
+  until awaited=$("${@:2}"); do
     if ((SECONDS - began >= WAIT_SECONDS)) || keeps_exiting; then
       give_up "$1"
     elif ((SECONDS - began >= explain_seconds)) && [[ ! $explained ]]; then

@@ -103,8 +103,8 @@ func TestChangesBesideFaults(t *testing.T) {
 		t.Errorf("after the kill of the first of %s, scaling down has left %s", gateways, left)
 	}
 
-	before := c.instances()
 	refused := func(want string) {
+		before := c.instances()
 		out := c.run("sh", "-c", "! make compose")
 		if !strings.Contains(out, want) || !maps.EqualFunc(before, c.instances(), slices.Equal) {
 			t.Errorf("want a refusal with %q that changes nothing, got:\n%s", want, out)
@@ -117,7 +117,13 @@ func TestChangesBesideFaults(t *testing.T) {
 	_, err := c.client(c.addr(balancerPort)).Put(c.ctx, "large", strings.Repeat("x", 950_000))
 	c.must(err)
 	c.watch("a nearly full quota", func(v view) bool { return strings.Contains(fmt.Sprint(v.Findings), "ticket") })
+	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "1h") // the finding must not block the restarts
 	c.requireEnding("The cluster is degraded.")
+
+	c.run("sh", "-c", "head -c 500000 /dev/zero | etcdctl put larger || true") // the put that raises the alarm may succeed
+	c.watch("the NOSPACE alarm", func(v view) bool { return strings.Contains(fmt.Sprint(v.Findings), "NOSPACE") })
+	c.write(override, strings.Replace(quota, "1MiB", "8MiB", 1))
+	c.requireEnding("The cluster is healthy.")
 
 	c.run("sh", "-ec", "etcdctl user add root:by-hand; etcdctl user grant-role root root; etcdctl auth enable")
 	c.requireEnding("its status is unknown")

@@ -113,6 +113,30 @@ func upgradeCompact(t *testing.T, from release) {
 	}
 }
 
+// TestUpgradeCompactWithNewCredentials enables TLS during an upgrade, so at first only the old containers have the right
+// credentials, and only the new image has the commands. After a change of the password, no running container has them.
+func TestUpgradeCompactWithNewCredentials(t *testing.T) {
+	c := newReleased(t, newestRelease)
+	c.set("QUARTET_ROOT_PASSWORD", "change-me")
+	c.compose(append([]string{"up", "--detach"}, compactMembers...)...)
+	for _, member := range compactMembers {
+		c.waitHealthy(member)
+	}
+	c.updateClone(newestRelease)
+	settings, _, _ := strings.Cut(c.blocks("Enable TLS")[0], "\n")
+	c.shell(settings)
+	c.shell(c.blocks("Upgrade")[1])
+	c.requireUpgraded(compactMembers...)
+
+	c.docker("cp", c.container("member-1")+":/certs/ca.crt", filepath.Join(c.dir, "ca.crt"))
+	c.shell("echo new-secret | etcdctl --endpoints=127.0.0.1:2391 --cacert ca.crt --user=root:change-me user passwd root --interactive=false")
+	c.set("QUARTET_ROOT_PASSWORD", "new-secret")
+	c.shell(c.blocks("Upgrade")[1])
+	for _, member := range compactMembers {
+		c.docker("exec", c.container(member), "quartet", "status")
+	}
+}
+
 // TestUpgradeStopsAtUnhealthyMember gives the stores a flag with which they cannot start. Only one member may get it,
 // even if the command is repeated. A gateway that Docker could not start before must not block the command.
 func TestUpgradeStopsAtUnhealthyMember(t *testing.T) {
@@ -127,7 +151,7 @@ func TestUpgradeStopsAtUnhealthyMember(t *testing.T) {
 	for range 2 {
 		out := c.shell("export WAIT_SECONDS=30; ! " + c.blocks("Upgrade")[1])
 		replaced := slices.DeleteFunc([]string{"stored-1", "stored-2", "stored-3"}, func(store string) bool { return !c.isUpgraded(store) })
-		if len(replaced) != 1 || !strings.Contains(out, "repeat the command") {
+		if len(replaced) != 1 || !strings.Contains(out, "not ok to stop") || !strings.Contains(out, "repeat the command") {
 			t.Fatalf("the upgrade has replaced %s:\n%s", replaced, out)
 		}
 	}
