@@ -163,7 +163,7 @@ func (g *Gatewayd) listAddresses(_ context.Context, a *cluster.Addresses) {
 		flag += " (quartet up has such an address only with --split, and starts more gateways with --gateways)"
 	}
 	a.AddView(view)
-	a.AddFlag(cluster.Consensusd, flag, g.seeds...)
+	a.AddSeeds(flag, g.seeds...)
 }
 
 // Unreachable returns a finding for each address that the daemon cannot reach.

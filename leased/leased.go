@@ -106,7 +106,7 @@ func (l *Leased) listAddresses(_ context.Context, a *cluster.Addresses) {
 	a.AddFlag(cluster.Stored, "--store", l.cfg.Store)
 	if l.deps.Directory == nil {
 		a.AddView(l.directory.View())
-		a.AddFlag(cluster.Consensusd, "--seed", l.cfg.Seeds...)
+		a.AddSeeds("--seed", l.cfg.Seeds...)
 	}
 }
 

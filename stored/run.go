@@ -105,7 +105,8 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 
 // listAddresses lists the addresses that the store needs. It needs the other stores only for a state transfer.
 func (s *Stored) listAddresses(ctx context.Context, a *cluster.Addresses) {
-	a.AddFlag(cluster.Consensusd, "--member-consensus", s.config.MemberConsensus...)
+	a.AddFlag(cluster.Consensusd, "--member-consensus", s.config.MemberConsensus[0])
+	a.AddSeeds("--member-consensus", s.config.MemberConsensus[1:]...)
 	if s.waiting.Load() == nil && s.transfer.Load() == nil {
 		return
 	}

@@ -44,7 +44,7 @@ func healthCommand() *cobra.Command {
 		Use:   "health ADDRESS",
 		Short: "Check whether a daemon is serving",
 		Long: `Calls the gRPC health service (grpc.health.v1) of the daemon at ADDRESS, which has the form host:port.
-It warns of each address that this daemon cannot reach, which does not change the exit status.
+At the --listen address of a separate daemon, it also warns of each address that the daemon cannot reach.
 For an address of the form nats://host:port, it connects to that NATS server instead.
 For an http:// URL, such as that of /readyz, it expects the status 200.
 The exit status is 0 if the server is serving, and 1 otherwise.`,

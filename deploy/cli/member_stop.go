@@ -54,15 +54,17 @@ With --strict and no name, it checks that all voters are healthy.`,
 	return cmd
 }
 
-// checkStop checks a stop against an overview. If the only obstacle is that stores trail the commit index, as they do under
-// load, it asks again to see whether they have reached that index.
+// checkStop checks a stop against an overview, and then against a new one. The first may be old, because the survey has waited
+// for an endpoint that is down. Under load, its stores also trail the commit index, so they get a moment to reach it.
 func (s survey) checkStop(ctx context.Context, stop diagnosis.Stop, before *gatewaypb.Cluster) error {
 	err := stop.Check(before, &gatewaypb.Cluster{})
-	if err != nil || stop.Check(before, before) == nil {
+	if err != nil {
 		return err
 	}
-	_ = clock.Sleep(ctx, waitPause) // the next request reports the end of ctx
-	now, err := s.ask(ctx)
+	if stop.Check(before, before) != nil {
+		_ = clock.Sleep(ctx, waitPause) // the next request reports the end of ctx
+	}
+	now, err := s.responding().ask(ctx)
 	if err != nil {
 		return err
 	}

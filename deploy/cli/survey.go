@@ -166,10 +166,15 @@ func (e *surveyed) overview(ctx context.Context) (*gatewaypb.Cluster, error) {
 	return askStatus(ctx, e.client)
 }
 
+// responding returns the endpoints whose latest response is an overview.
+func (s survey) responding() survey {
+	return slices.DeleteFunc(slices.Clone(s), func(e *surveyed) bool { return e.cluster == nil })
+}
+
 // report combines the latest responses. It prefers an endpoint whose reads work, and then the one that reaches most members.
 // Without any overview, it returns the errors of all endpoints.
 func (s survey) report() (*gatewaypb.Cluster, error) {
-	responded := slices.DeleteFunc(slices.Clone(s), func(e *surveyed) bool { return e.cluster == nil })
+	responded := s.responding()
 	if len(responded) == 0 {
 		failures := convertEach(s, func(e *surveyed) error { return e.err })
 		if slices.ContainsFunc(s, (*surveyed).leaderless) {

@@ -70,8 +70,12 @@ func TestOnlyASecondQuorumPages(t *testing.T) {
 		"same term, 0.8.0":           {responses{ledBy(0, 1, 4, 0)}, true},
 		"clone":                      {responses{ledBy(1, 3, 4, 41)}, true},
 	} {
+		first := responses{ledBy(1, 3, 4, 40)}
+		if last := c.other[len(c.other)-1]; !c.pages && last.Term > 4 { // within one cluster, every endpoint gets to that term
+			first = append(first, last)
+		}
 		for _, command := range []string{"status --wait=0", "member ok-to-stop m3", "member restart-order"} {
-			endpoints := serveOverviews(t, ledBy(1, 3, 4, 40)) + "," + serveOverviews(t, c.other...)
+			endpoints := serveOverviews(t, first...) + "," + serveOverviews(t, c.other...)
 			code, out := execute(t.Context(), strings.Fields("quartet "+command+" --endpoints="+endpoints)...)
 			if strings.Contains(out, "has a quorum of its own") != c.pages || (c.pages && code != 1) {
 				t.Errorf("%s: %s exits with %d, and prints\n%s", name, command, code, out)
@@ -128,6 +132,7 @@ func TestOKToStopWaitsForWhatWasCommitted(t *testing.T) {
 	}{
 		{[]*gatewaypb.Cluster{at(10, 9), at(20, 19)}, "ok-to-stop m2", 0, "ok to stop m2\n"},
 		{[]*gatewaypb.Cluster{at(10, 8), at(20, 9)}, "ok-to-stop m2", 1, "member m3 is catching up"},
+		{[]*gatewaypb.Cluster{at(10, 10), down}, "ok-to-stop m2", 1, "member m3 is not ready"},
 		{[]*gatewaypb.Cluster{down, at(10, 10)}, "ok-to-stop m2", 1, "not ok to stop m2: 1 healthy voter would remain"},
 		{[]*gatewaypb.Cluster{down, at(10, 10)}, "ok-to-stop m2 --wait=1h", 0, "ok to stop m2\n"},
 		{[]*gatewaypb.Cluster{down}, "ok-to-stop --strict", 1, "member m3 is not ready (not responding)"},

@@ -52,6 +52,7 @@ type address struct {
 	target
 	origin string
 	quiet  bool // another daemon of the process logs this address
+	seed   bool
 }
 
 type target struct {
@@ -66,6 +67,16 @@ func (a *Addresses) AddFlag(d Daemon, flag string, addrs ...string) {
 		if addr != "" && !slices.ContainsFunc(a.all, known) {
 			a.all = append(a.all, address{target: target{d, addr}, origin: flag})
 		}
+	}
+}
+
+// AddSeeds adds the addresses in a flag that only serves to find the cluster. A seed is reported only if it has never
+// responded, because flags outlive the members that an operator removes.
+func (a *Addresses) AddSeeds(flag string, addrs ...string) {
+	first := len(a.all)
+	a.AddFlag(Consensusd, flag, addrs...)
+	for i := range a.all[first:] {
+		a.all[first+i].seed = true
 	}
 }
 
@@ -119,7 +130,8 @@ func (r *Reach) Start(ctx context.Context) (stop func()) {
 }
 
 func (r *Reach) run(ctx context.Context) {
-	var failures map[target]int // consecutive failed checks; 0 for an address that has responded
+	var failures map[target]int    // consecutive failed checks; 0 for an address that has responded
+	responded := map[target]bool{} // it grows only with the addresses that members have had
 	for clock.Sleep(ctx, clock.UntilNext(checkInterval)) == nil {
 		var needed Addresses
 		var found diagnosis.List
@@ -127,11 +139,15 @@ func (r *Reach) run(ctx context.Context) {
 		before := failures
 		failures = make(map[target]int, len(needed.all))
 		for _, a := range needed.all {
+			if a.seed && responded[a.target] {
+				continue
+			}
 			count, checked := before[a.target]
 			problem := r.check(ctx, a, checked && count == 0)
 			addr := keytext.HidePassword(a.addr)
 			if problem == "" {
 				failures[a.target] = 0
+				responded[a.target] = true
 				if count >= reportAfter && !a.quiet {
 					r.Log.Info("an address is reachable again", "addr", addr)
 				}

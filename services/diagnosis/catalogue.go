@@ -130,7 +130,7 @@ var (
 	RiskySetting = declare(Kind{Name: "configuration", Severity: Warning, Subject: "configuration of NAME",
 		When: "A member has an outdated member list, an open peer port beside auth, or a password for root without auth. The finding says what to change."})
 	Unreachable = declare(Kind{Name: "address", Severity: Warning, Subject: "address NAME",
-		When:   "A daemon has been unable to reach an address for about 5 seconds.",
-		Remedy: "start the daemon at that address, or correct the address where it comes from; otherwise check the network and the TLS flags"})
+		When:   "A daemon has been unable to reach an address for about 5 seconds. A seed counts only if it has not responded since the daemon's start.",
+		Remedy: "if the address is wrong or its member was removed, correct its origin; otherwise start the daemon there, and check the network and the TLS flags"})
 	BackupCurrent = declare(Kind{Name: "backup", Severity: Info, Subject: "backup", When: "The backup is current."})
 )

@@ -36,7 +36,7 @@ func (s Stop) Check(c, before *gatewaypb.Cluster) error {
 	for _, given := range s.Members {
 		named := slices.DeleteFunc(slices.Clone(c.Members), func(m *gatewaypb.Member) bool { return name(m) != given && m.Id != given })
 		if len(named) == 0 {
-			return fmt.Errorf("%q is not a member, so %w; `quartet member list` shows the names", given, ErrNever)
+			return fmt.Errorf("%q is not a member, so %w; `quartet member list` shows the names and IDs", given, ErrNever)
 		}
 		stopping = append(stopping, named...)
 	}

@@ -61,7 +61,8 @@ which is also a label of ~quartet_gatewayd_findings~. A finding that *impairs* t
 [verdict](alerts.md#the-verdict) ~Healthy~, and fails ~quartet doctor~. Some findings print a more specific remedy.
 
 Any page that a gateway reports also fires ~QuartetRequestsFail~, and a ticket without an alert of its own fires
-~QuartetDegraded~. Only ~quartet status~ and ~quartet doctor~ report the findings about an endpoint.
+~QuartetDegraded~. No gateway reports the findings about an endpoint. They come from ~quartet status~ and
+~quartet doctor~, which compare the endpoints.
 `
 
 func TestFindingsReference(t *testing.T) {

@@ -125,11 +125,11 @@ func (u upgrade) joinAndLeave(t *testing.T, program string) {
 // awaitStop waits until a member may stop, as the upgrade guide does with the new program.
 func (u upgrade) awaitStop(t *testing.T, m *member, program string) {
 	t.Helper()
-	args := []string{"member", "ok-to-stop", m.name, "--wait=" + waitTimeout.String()}
+	args := []string{program, "member", "ok-to-stop", m.name, "--wait=" + waitTimeout.String()}
 	for _, other := range u.members {
 		args = append(args, "--endpoints="+other.endpoint)
 	}
-	out, err := command(t.Context(), u.dir, nil, program, args...).CombinedOutput()
+	out, err := command(t.Context(), u.dir, nil, args...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

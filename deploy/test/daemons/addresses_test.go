@@ -38,6 +38,8 @@ type brokenAddress struct {
 	// address that they reach in its place, or "silent".
 	from, addr, instead string
 	healed              atomic.Bool
+	// removed makes them be refused despite instead.
+	removed atomic.Bool
 
 	ports    map[string]*bufconn.Listener
 	mu       sync.Mutex
@@ -59,6 +61,10 @@ func (b *brokenAddress) logged(text string) int {
 
 func (b *brokenAddress) heal() {
 	b.healed.Store(true)
+	b.disconnect()
+}
+
+func (b *brokenAddress) disconnect() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, conn := range b.misled {
@@ -71,7 +77,7 @@ func (b *brokenAddress) dialer(t *testing.T, name string) dial.Dialer {
 		switch {
 		case b.healed.Load() || !strings.HasPrefix(addr, b.addr) || !strings.Contains(b.from, name):
 			return cmp.Or(b.ports[addr], b.ports["c0:1"]).DialContext(ctx)
-		case b.instead == "":
+		case b.instead == "" || b.removed.Load():
 			return nil, syscall.ECONNREFUSED
 		case b.instead == "silent":
 			<-ctx.Done()
@@ -175,6 +181,20 @@ func TestUnreachableAddressIsNamedWithItsOrigin(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSeedOfARemovedMemberIsNoFinding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &brokenAddress{from: "gatewayd g, leased m1", addr: "old:1", instead: "c0:1"}
+		g := b.start(t)
+		time.Sleep(10 * time.Second)
+		b.removed.Store(true)
+		b.disconnect()
+		time.Sleep(30 * time.Second)
+		if got := g.unreachable(t); got != nil || b.logged("cannot reach an address") > 0 {
+			t.Errorf("the findings are %q, and the log is:\n%s", got, &b.messages)
+		}
+	})
 }
 
 func TestFailingProbesNameTheUnreachableAddress(t *testing.T) {

@@ -145,9 +145,6 @@ func (c checks) serveHealth(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	reason := c.unhealthy(r.Context(), query["exclude"], query.Get("serializable") == "true")
 	c.Count("health", "", reason == "")
-	if strings.Contains(reason, ":") { // the other reasons are fixed texts of etcd, which scripts compare
-		reason += c.Unreachable()
-	}
 	writeHealth(w, reason)
 }
 
@@ -173,7 +170,7 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	}
 	alarms, err := c.Alarms(ctx)
 	if err != nil {
-		return "RANGE ERROR:" + err.Error() + c.Cause(ctx)
+		return "RANGE ERROR:" + err.Error() + c.Cause(ctx) + c.Unreachable()
 	}
 	for _, a := range alarms {
 		if !slices.Contains(excluded, a.Alarm.String()) {
@@ -189,7 +186,7 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	}
 	at, err := c.Read(ctx, serializable)
 	if err != nil {
-		return "RANGE ERROR:" + err.Error() + c.Cause(ctx)
+		return "RANGE ERROR:" + err.Error() + c.Cause(ctx) + c.Unreachable()
 	}
 	if serializable {
 		return ""
@@ -200,11 +197,11 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	}
 	err = c.CaughtUp(ctx, at)
 	if err != nil {
-		return "NOT CAUGHT UP:" + err.Error()
+		return "NOT CAUGHT UP:" + err.Error() + c.Unreachable()
 	}
 	ok := <-lessorOK
 	if !ok {
-		return "NOLESSOR:keep-alives fail, and leases and locks do not expire"
+		return "NOLESSOR:keep-alives fail, and leases and locks do not expire" + c.Unreachable()
 	}
 	return ""
 }
