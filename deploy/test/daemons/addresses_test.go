@@ -170,7 +170,11 @@ func TestUnreachableAddressIsNamedWithItsOrigin(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := &brokenAddress{from: row.from, addr: row.addr, instead: row.instead}
 				g, addr := b.start(t), strings.Replace(row.addr, "secret", "xxxxx", 1)
-				want := fmt.Sprintf("%s cannot reach %s, which comes from %s: %s", row.from, addr, row.origin, row.err)
+				first, second, several := strings.Cut(row.from, ", ")
+				want := fmt.Sprintf("%s cannot reach %s, which comes from %s: %s", first, addr, row.origin, row.err)
+				if several {
+					want += "; it is also unreachable from " + second
+				}
 				eventually(t, "the only finding is: "+want, func() bool { return slices.Equal(g.unreachable(t), []string{want}) })
 				b.heal()
 				eventually(t, "the finding has disappeared", func() bool { return g.unreachable(t) == nil })

@@ -2,9 +2,9 @@ package overview
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -12,22 +12,20 @@ import (
 	"github.com/quartet-kv/quartet/services/diagnosis"
 )
 
-// addReported adds what the processes have found themselves. An unreachable address gets one finding that lists the daemons.
+// addReported adds what the processes have found themselves. An unreachable address gets one finding, from one of the daemons.
 // Any other finding gets its process in the subject. daemons has the responses of c.Members. local has the findings of
 // this process, whose gateway has the name self. They count even if no daemon has passed them on.
 func (all *findings) addReported(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState, self string, local []*gatewaypb.Finding) {
 	const here = "this gateway"
-	holders := map[string][]string{} // by subject and detail; daemons share processes and files
-	var addresses diagnosis.List     // one for each subject and detail
+	holders := map[string][]string{}             // by subject and detail; daemons share processes and files
+	addresses := map[string]*gatewaypb.Finding{} // by subject; the last daemon's counts, which is a gateway if any has it
 	add := func(holder, daemon string, found []*gatewaypb.Finding) {
 		for _, f := range found {
 			key := f.Subject + f.Detail
 			switch known := holders[key]; {
 			case diagnosis.Unreachable.Is(f):
-				if known == nil {
-					addresses = append(addresses, f)
-				}
-				holders[key] = append(known, daemon)
+				addresses[f.Subject] = f
+				holders[f.Subject] = append(slices.DeleteFunc(holders[f.Subject], func(name string) bool { return name == daemon }), daemon)
 			case !slices.Contains(known, holder) && (holder != here || known == nil):
 				holders[key] = append(known, holder)
 				all.Forward(f, f.Subject+" of "+holder, f.Detail)
@@ -46,12 +44,15 @@ func (all *findings) addReported(c *gatewaypb.Cluster, daemons []answers, gatewa
 		}
 	}
 	add(here, "gatewayd "+self, local)
-	details := map[string][]string{} // by subject
-	for _, f := range addresses {
-		names := slices.Compact(slices.Sorted(slices.Values(holders[f.Subject+f.Detail])))
-		details[f.Subject] = append(details[f.Subject], strings.Join(names, ", ")+" "+f.Detail)
-	}
-	for _, subject := range slices.Sorted(maps.Keys(details)) {
-		all.Forward(addresses[0], subject, strings.Join(details[subject], "; "))
+	for _, subject := range slices.Sorted(maps.Keys(addresses)) {
+		names := holders[subject]
+		detail := names[len(names)-1] + " " + addresses[subject].Detail
+		if len(names) > 1 {
+			detail += "; it is also unreachable from " + names[0]
+		}
+		if len(names) > 2 {
+			detail += fmt.Sprintf(" and %d more", len(names)-2)
+		}
+		all.Forward(addresses[subject], subject, detail)
 	}
 }
