@@ -43,6 +43,7 @@ func TestPeerThatCannotDialIsReported(t *testing.T) {
 					running.Go(func() { _ = transport.Run(ctx) })
 				}
 				running.Wait()
+				synctest.Wait() // timers and the handlers of streams write to the log too
 				if got := strings.Count(log.String(), "local-peer-urls=m1"); got != c.warnings {
 					t.Errorf("got %d warnings, want %d:\n%s", got, c.warnings, &log)
 				}
