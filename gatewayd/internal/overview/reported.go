@@ -18,14 +18,15 @@ import (
 func (all *findings) addReported(c *gatewaypb.Cluster, daemons []answers, gateways map[string]*storepb.GatewayState, self string, local []*gatewaypb.Finding) {
 	const here = "this gateway"
 	holders := map[string][]string{}             // by subject and detail; daemons share processes and files
-	addresses := map[string]*gatewaypb.Finding{} // by subject; the last daemon's counts, which is a gateway if any has it
+	addresses := map[string]*gatewaypb.Finding{} // by subject: the last report, so a gateway's report takes precedence
+	reporters := map[string][]string{}           // by subject: the daemons that cannot reach the address, in the order of their reports
 	add := func(holder, daemon string, found []*gatewaypb.Finding) {
 		for _, f := range found {
 			key := f.Subject + f.Detail
 			switch known := holders[key]; {
 			case diagnosis.Unreachable.Is(f):
 				addresses[f.Subject] = f
-				holders[f.Subject] = append(slices.DeleteFunc(holders[f.Subject], func(name string) bool { return name == daemon }), daemon)
+				reporters[f.Subject] = append(slices.DeleteFunc(reporters[f.Subject], func(name string) bool { return name == daemon }), daemon)
 			case !slices.Contains(known, holder) && (holder != here || known == nil):
 				holders[key] = append(known, holder)
 				all.Forward(f, f.Subject+" of "+holder, f.Detail)
@@ -45,7 +46,7 @@ func (all *findings) addReported(c *gatewaypb.Cluster, daemons []answers, gatewa
 	}
 	add(here, "gatewayd "+self, local)
 	for _, subject := range slices.Sorted(maps.Keys(addresses)) {
-		names := holders[subject]
+		names := reporters[subject]
 		detail := names[len(names)-1] + " " + addresses[subject].Detail
 		if len(names) > 1 {
 			detail += "; it is also unreachable from " + names[0]
