@@ -13,6 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/settings"
 )
 
 // Member is one row of the configured membership.
@@ -148,8 +149,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up; set it on all members")
 	fs.BoolVar(&c.StrictReconfig, "strict-reconfig-check", c.StrictReconfig, "reject membership changes that could cause a loss of quorum")
 	fs.StringVar(&c.ClusterToken, "cluster-token", c.ClusterToken, "token from which a new cluster derives its IDs; with --self-heal, a member joins only a cluster with its token")
-	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "interval between the leader's heartbeats, in milliseconds")
-	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "time without a heartbeat after which a follower starts an election, in milliseconds")
+	fs.Var((*millis)(&c.HeartbeatInterval), "heartbeat-interval", "interval between the leader's heartbeats, in milliseconds or with a unit")
+	fs.Var((*millis)(&c.ElectionTimeout), "election-timeout", "time without a heartbeat after which a follower starts an election, in milliseconds or with a unit")
 	budget.SizeVar(fs, &c.PayloadBytesMax, "payload-bytes-max", "maximum payload of one log entry, in bytes; keep it 1 MiB above every gateway's --max-request-bytes")
 	budget.SizeVar(fs, &c.UncommittedBytesMax, "uncommitted-bytes-max", "maximum size of the uncommitted entries in the leader's log; further proposals are rejected")
 	budget.SizeVar(fs, &c.InflightBytesMax, "inflight-bytes-max", "maximum size of the entries that one peer has not acknowledged")
@@ -310,17 +311,21 @@ func (f *memberFlag) Set(s string) error {
 	return nil
 }
 
-// millis is a duration given as a number of milliseconds, as etcd's flags are.
+// millis is a flag's value in whole milliseconds. It accepts a plain number, as etcd does, or a duration with a unit.
 type millis time.Duration
 
 func (d *millis) String() string { return strconv.FormatInt(time.Duration(*d).Milliseconds(), 10) }
 func (d *millis) Type() string   { return "milliseconds" }
 
 func (d *millis) Set(s string) error {
-	n, err := strconv.ParseInt(s, 10, 32)
-	if err != nil {
-		return fmt.Errorf("%q is not a number of milliseconds", s)
+	s = strings.TrimSpace(s)
+	if _, err := strconv.Atoi(s); err == nil {
+		s += "ms"
 	}
-	*d = millis(time.Duration(n) * time.Millisecond)
+	value, err := settings.ParseDuration(s)
+	if err != nil || value%time.Millisecond != 0 {
+		return errors.New("must be a whole number of milliseconds, such as 250, 250ms or 1s")
+	}
+	*d = millis(value)
 	return nil
 }

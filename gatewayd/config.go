@@ -210,7 +210,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&c.Profiles, "enable-pprof", c.Profiles, "serve Go runtime profiles under /debug/pprof, without authentication")
 	fs.DurationVar(&c.ConnectionAgeMax, "max-connection-age", c.ConnectionAgeMax, "connection age at which etcd's Go client is asked to reconnect, which spreads it over new gateways; other clients keep their connections; 0 disables the limit")
 	fs.BoolVar(&c.WatchProgressOnHandover, "watch-progress-on-handover", c.WatchProgressOnHandover, "send a progress notification to every quiet watcher of clientv3 before its stream moves or the gateway stops; programs must then accept watch responses without events")
-	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "the cluster's election timeout; determines the minimum lease TTL and how long the gateway tolerates a missing leader or quorum")
+	fs.DurationVar(&c.ElectionTimeout, "election-timeout", c.ElectionTimeout, "the cluster's election timeout, in milliseconds or with a unit; determines the minimum lease TTL and how long the gateway tolerates a missing leader or quorum")
 	fs.DurationVar(&c.RegistrationTTL, "registration-ttl", c.RegistrationTTL, "TTL of the lease under which this gateway is registered as running, in whole seconds; 0 means 15s")
 	fs.DurationVar(&c.RequestTimeout, "request-timeout", c.RequestTimeout, "maximum duration of a request, except while a store reads its keys; 0 means 5s plus two election timeouts")
 	fs.DurationVar(&c.WatchProgressInterval, "watch-progress-notify-interval", c.WatchProgressInterval, "interval between progress notifications to watchers that request them")

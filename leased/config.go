@@ -56,7 +56,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Consensus, "consensus", c.Consensus, "address of the local member's consensusd (required)")
 	fs.StringVar(&c.Store, "store", c.Store, "address of the local member's store (required)")
 	fs.StringSliceVar(&c.Seeds, "seed", c.Seeds, "addresses of other members' consensusd, used to discover the cluster; empty uses only --consensus")
-	fs.DurationVar(&c.Grace, "grace", c.Grace, "time that a new primary lessor adds to each lease without a checkpoint; set it to about one election timeout")
+	fs.DurationVar(&c.Grace, "grace", c.Grace, "time that a new primary lessor adds to each lease without a checkpoint, in milliseconds or with a unit; set it to about one election timeout")
 	fs.DurationVar(&c.SilenceMax, "silence-max", c.SilenceMax, "time without a response from the primary lessor after which this lessor takes over")
 	fs.DurationVar(&c.ProbeInterval, "probe-interval", c.ProbeInterval, "interval between health checks of the primary lessor")
 	fs.DurationVar(&c.FeedLossMax, "feed-loss-max", c.FeedLossMax, "time for which this lessor stays primary after it loses the connection to the local store; 0 steps down at once")

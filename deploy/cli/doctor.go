@@ -74,7 +74,7 @@ status is 1 if any check fails.`,
 	}
 	flags = addClientFlags(cmd.Flags())
 	cmd.Flags().StringVar(&dir, "data-dir", dir, "writable directory on the disk that holds the member's data")
-	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "the cluster's heartbeat interval; fsync latency is checked against it")
+	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "the cluster's heartbeat interval, in milliseconds or with a unit; fsync latency is checked against it")
 	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
 	return acceptEndpoints(cmd)
 }

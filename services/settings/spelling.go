@@ -10,15 +10,20 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// AcceptSpellings makes the flags of fs accept what people plainly mean: yes, no, on and off for a Boolean, days in
-// a duration, and any letter case in a name. Call it after the flags have been added.
+// AcceptSpellings adds alternative spellings to the flags of fs: yes, no, on and off for a Boolean, days in a duration,
+// and any letter case in a name. A duration that holds an election timeout or a heartbeat interval also accepts a plain
+// number of milliseconds, as in etcd. Call AcceptSpellings after the flags have been added.
 func AcceptSpellings(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch f.Value.Type() {
 		case "bool":
 			f.Value = respelled{f.Value, spellBoolean}
 		case "duration":
-			f.Value = respelled{f.Value, spellDuration}
+			spell := spellDuration
+			if f.Name == "election-timeout" || f.Name == "heartbeat-interval" || f.Name == "grace" {
+				spell = spellMilliseconds
+			}
+			f.Value = respelled{f.Value, spell}
 		}
 		switch f.Name {
 		case "engine", "engine-profile", "log-level", "log-format", "logger", "auto-compaction-mode", "initial-cluster-state", "metrics", "write-out":
@@ -59,6 +64,18 @@ func spellBoolean(v string) (string, error) {
 func spellDuration(v string) (string, error) {
 	d, err := ParseDuration(v)
 	return d.String(), err
+}
+
+// spellMilliseconds is like spellDuration, but reads a number without a unit as milliseconds.
+func spellMilliseconds(v string) (string, error) {
+	if _, err := strconv.Atoi(v); err == nil {
+		v += "ms"
+	}
+	d, err := ParseDuration(v)
+	if err != nil {
+		return "", errors.New("must be a whole number of milliseconds, such as 250, or a duration, such as 250ms or 1s")
+	}
+	return d.String(), nil
 }
 
 var days = regexp.MustCompile(`[0-9.]+[dD]`)
