@@ -18,12 +18,14 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -136,7 +138,9 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 			return fmt.Errorf("wait for member %d: %w", m.index, err)
 		}
 	}
-	c.client, err = clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop()})
+	// The application may have replaced gRPC's default codec with one that supports only its own messages.
+	codec := grpc.WithDefaultCallOptions(grpc.ForceCodecV2(dial.Codec()))
+	c.client, err = clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{codec}})
 	if err != nil {
 		return err
 	}
