@@ -92,6 +92,7 @@ func (l *load) client(worker int) *clientv3.Client { return l.clients[worker%len
 // target is something to measure: a cluster of the harness, or endpoints.
 type target struct {
 	name      string
+	engines   string // see enginesOf; empty if unknown
 	endpoints []string
 	cluster   *harness.Cluster   // nil if it is not ours
 	clients   []*clientv3.Client // if set, measure uses these instead of new connections
@@ -100,6 +101,19 @@ type target struct {
 
 func targetOf(c *harness.Cluster) *target {
 	return &target{name: string(c.Kind()), endpoints: c.Endpoints(), cluster: c}
+}
+
+// enginesOf returns the distinct engines of a cluster's members, joined by "+". It returns "" for etcd.
+// Only compact members take turns through a list of engines. The other kinds use the first engine of the list.
+func enginesOf(opts harness.Options) string {
+	if !opts.Kind.Quartet() {
+		return ""
+	}
+	names := []string{opts.EngineOf(0)}
+	for i := 1; opts.Kind == harness.Compact && i < opts.Members; i++ {
+		names = appendNew(names, opts.EngineOf(i))
+	}
+	return strings.Join(names, "+")
 }
 
 // sample is the outcome of one round of a workload on a target.
@@ -142,13 +156,16 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 			targets[0].sandbox = s
 		}
 		for _, kind := range cfg.Targets {
-			c, err := harness.Start(ctx, cfg.options(kind, bins))
+			opts := cfg.options(kind, bins)
+			c, err := harness.Start(ctx, opts)
 			if err != nil {
 				return err
 			}
 			defer func() { failed = errors.Join(failed, c.Close()) }()
-			log.Info("started", "target", kind, "endpoints", c.Endpoints(), "processes", len(c.Processes()))
-			targets = append(targets, targetOf(c))
+			tg := targetOf(c)
+			tg.engines = enginesOf(opts)
+			log.Info("started", "target", tg.name, "endpoints", c.Endpoints(), "processes", len(c.Processes()))
+			targets = append(targets, tg)
 		}
 		for _, name := range cfg.Workloads {
 			more, err := compare(ctx, cfg, targets, name, log)
@@ -185,7 +202,7 @@ func compare(ctx context.Context, cfg Config, targets []*target, name string, lo
 		}
 	}
 	for _, tg := range targets {
-		rows = append(rows, newRow(name, tg.name, samples[tg.name]))
+		rows = append(rows, newRow(name, tg, samples[tg.name]))
 	}
 	return rows, nil
 }

@@ -64,7 +64,8 @@ type Clusters struct {
 func (c *Clusters) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&c.targets, "targets", c.targets, "comma-separated clusters to start and measure: up, compact, split, etcd37, etcd34")
 	f.IntVar(&c.Members, "members", c.Members, "number of members in each started cluster")
-	f.StringVar(&c.Engine, "engine", c.Engine, "storage engine of Quartet's stores: badger, pebble, memory, or one that the started program has registered")
+	f.StringVar(&c.Engine, "engine", c.Engine, "storage engine of Quartet's stores: badger, pebble, memory, or one that the started program has registered; "+
+		"a comma-separated list mixes the engines in one compact cluster")
 	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty selects this program")
 	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "path of the etcd 3.7 program to start; empty builds deploy/test/etcd37, which requires the source tree")
 }

@@ -29,10 +29,13 @@ type Row struct {
 	SpeedRatio, CPURatio float64
 	// LowestRatio and HighestRatio are those of speed between the rounds furthest apart.
 	LowestRatio, HighestRatio float64
+
+	engines string // see enginesOf; empty if unknown
 }
 
-func newRow(workload, target string, samples []sample) Row {
-	r := Row{Workload: workload, Target: target}
+// newRow summarizes the rounds of one workload on one target.
+func newRow(workload string, tg *target, samples []sample) Row {
+	r := Row{Workload: workload, Target: tg.name, engines: tg.engines}
 	r.PerSecond = median(samples, perSecond)
 	r.Lowest, r.Highest = perSecond(samples[0]), perSecond(samples[0])
 	for _, s := range samples {
@@ -94,12 +97,12 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 	if len(cfg.Endpoints) == 0 || len(cfg.Targets) > 0 || cfg.targets != "" { // the size of a running cluster is unknown
 		caption = fmt.Sprintf("%d members, %s", cfg.Members, caption)
 	}
-	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB"
+	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB | engine"
 	return writeTable(w, caption, header, rows, func(r Row) string {
-		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s",
+		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s | %s",
 			workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, r.speedRatios(),
 			latency(r.P50), latency(r.P99), latency(r.P999), known(micros(r.ServerCPU), 1), ratio(r.CPURatio),
-			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0))
+			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0), cmp.Or(r.engines, "–"))
 	})
 }
 
@@ -108,12 +111,12 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 func WriteCSV(w io.Writer, rows []Row) error {
 	out := csv.NewWriter(w)
 	records := [][]string{{"workload", "target", "ops_per_second", "lowest", "highest", "speed_ratio", "p50_us", "p99_us",
-		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes", "p999_us", "leader_cpu_us_per_op"}}
+		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes", "p999_us", "leader_cpu_us_per_op", "engine"}}
 	number := func(f float64) string { return strconv.FormatFloat(f, 'f', 2, 64) }
 	for _, r := range rows {
 		records = append(records, []string{r.Workload, r.Target, number(r.PerSecond), number(r.Lowest), number(r.Highest), number(r.SpeedRatio),
 			number(micros(r.P50)), number(micros(r.P99)), number(micros(r.ServerCPU)), number(r.CPURatio), number(micros(r.ClientCPU)),
-			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU))})
+			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU)), r.engines})
 	}
 	return out.WriteAll(records)
 }
