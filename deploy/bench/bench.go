@@ -125,14 +125,16 @@ type sample struct {
 	leaderCPU      time.Duration // a part of serverCPU
 	clientCPU      time.Duration
 	serverPeak     int64 // bytes, 0 if unknown
+	serverWritten  int64 // bytes, 0 if unknown
 }
 
 // startedVariable holds the value of --endpoints for a benchmark that another benchmark runs against its own cluster.
 // The child then reads the parent's keys, without a sandbox. A flag would break an older --quartet-binary.
 const startedVariable = "QUARTET_BENCH_STARTED_ENDPOINTS"
 
-// Run measures and returns a row for every workload and target. At cfg.Endpoints it works under a prefix that must be
-// empty, by default /quartet-bench/. It removes its keys and leases there before it returns, even if ctx is canceled.
+// Run starts the clusters of cfg, and returns a row for every workload and cluster. At cfg.Endpoints, Run works under a
+// prefix that must be empty, by default /quartet-bench/. It removes its keys and leases there before it returns, even if
+// ctx is canceled.
 func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -155,8 +157,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 			log.Info("loading a running cluster", "endpoints", keytext.HidePasswords(strings.Join(cfg.Endpoints, ",")), "prefix", s.root)
 			targets[0].sandbox = s
 		}
-		for _, kind := range cfg.Targets {
-			opts := cfg.options(kind, bins)
+		for _, opts := range cfg.clusters(bins) {
 			c, err := harness.Start(ctx, opts)
 			if err != nil {
 				return err
@@ -164,6 +165,9 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 			defer func() { failed = errors.Join(failed, c.Close()) }()
 			tg := targetOf(c)
 			tg.engines = enginesOf(opts)
+			if len(cfg.compared) > 0 && opts.Kind.Quartet() {
+				tg.name += ":" + tg.engines
+			}
 			log.Info("started", "target", tg.name, "endpoints", c.Endpoints(), "processes", len(c.Processes()))
 			targets = append(targets, tg)
 		}
@@ -180,7 +184,8 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	return rows, err
 }
 
-// compare measures one workload on the targets in turn, and returns a row for each.
+// compare measures one workload on the targets in turn, and returns a row for each target. It reads the size of the data
+// directories after the last round.
 func compare(ctx context.Context, cfg Config, targets []*target, name string, log *slog.Logger) (rows []Row, err error) {
 	first := 1
 	if cfg.WarmUp {
@@ -202,7 +207,13 @@ func compare(ctx context.Context, cfg Config, targets []*target, name string, lo
 		}
 	}
 	for _, tg := range targets {
-		rows = append(rows, newRow(name, tg, samples[tg.name]))
+		row := newRow(name, tg, samples[tg.name])
+		if tg.cluster != nil {
+			if row.dataBytes, err = tg.cluster.DataBytes(); err != nil {
+				return nil, fmt.Errorf("disk space of %s: %w", tg.name, err)
+			}
+		}
+		rows = append(rows, row)
 	}
 	return rows, nil
 }
@@ -302,6 +313,7 @@ func measureRound(ctx context.Context, cfg Config, tg *target, w workload) (_ sa
 		return s, errors.New("no operation completed")
 	}
 	s.serverCPU, s.leaderCPU, s.serverPeak = after.CPU-before.CPU, after.leader-before.leader, after.PeakRSS
+	s.serverWritten = after.written - before.written
 	slices.Sort(latencies)
 	s.p50, s.p99, s.p999 = percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 99.9)
 	return s, nil
@@ -310,9 +322,11 @@ func measureRound(ctx context.Context, cfg Config, tg *target, w workload) (_ sa
 // used is what a target's processes have used; nothing if they are not ours.
 type used struct {
 	harness.Usage
-	leader time.Duration // CPU of the member that leads: in split its three daemons
+	leader  time.Duration // CPU of the member that leads: in split its three daemons
+	written int64         // bytes sent to the disk
 }
 
+// usage returns what the target's processes have used since they started. leader is the number of the leading member.
 func usage(tg *target, leader int) (u used, err error) {
 	if tg.cluster == nil {
 		return u, nil
@@ -323,6 +337,10 @@ func usage(tg *target, leader int) (u used, err error) {
 	}
 	for _, process := range []string{"m", "consensusd-", "stored-", "leased-"} {
 		u.leader += cpu[process+strconv.Itoa(leader)]
+	}
+	footprints, _ := tg.cluster.Footprints() // without the kernel's I/O accounting, the writes stay unknown
+	for _, f := range footprints {
+		u.written += f.WrittenBytes
 	}
 	u.Usage, err = tg.cluster.Usage()
 	return u, err

@@ -28,16 +28,18 @@ func CommandWithClient(configure func(endpoints []string) (clientv3.Config, erro
 	var markdown, csvPath, svg string
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Benchmark a running cluster, or compare Quartet with etcd",
+		Short: "Benchmark a running cluster, compare storage engines, or compare Quartet with etcd",
 		Long: `Measures throughput and latency.
 
 With --endpoints, it loads a running cluster. It uses only keys under --prefix, which must be empty, and needs only
 the permission to read and write them. It removes its keys and leases at the end, also after an error or Ctrl-C.
 
 With --targets, it starts the clusters, alternates between them, and also measures the servers' CPU time per
-operation and their peak memory. CPU time and memory are read from /proc, which requires Linux.`,
+operation, their peak memory and their use of the disk. These figures require Linux. The clusters keep their data in
+$TMPDIR. With --compare-engines, it starts one cluster for each storage engine.`,
 		Example: "  quartet bench --endpoints 127.0.0.1:2379 --workloads put,get\n" +
 			"  quartet bench --endpoints 127.0.0.1:2379 --workloads get --keys 100 --rate 1000 --duration 15s\n" +
+			"  quartet bench --compare-engines all --workloads put,get\n" +
 			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
 		Args: cobra.NoArgs,
 		RunE: runAndWrite(&cfg, &cfg.Clusters, runUntilSignal, func(out io.Writer, cfg Config, rows []Row) error {
@@ -48,6 +50,7 @@ operation and their peak memory. CPU time and memory are read from /proc, which 
 		}),
 	}
 	cfg.AddFlags(cmd.Flags())
+	cmd.MarkFlagsMutuallyExclusive("engine", "compare-engines")
 	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the results as a Markdown table; empty selects standard output")
 	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the results as CSV; empty writes none")
 	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")

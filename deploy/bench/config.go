@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored"
 )
 
 const dialWithin = 5 * time.Second
@@ -47,6 +48,7 @@ type Config struct {
 	ValueSize      int           // bytes
 	Watchers       int           // of the watch workload
 
+	compared  []string                                          // engines that each get their own clusters; empty selects Engine
 	prefix    string                                            // of the keys at Endpoints; empty selects defaultPrefix
 	configure func(endpoints []string) (clientv3.Config, error) // the clients of Endpoints; nil selects plainClient
 }
@@ -118,6 +120,9 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.Endpoints, "endpoints", c.Endpoints, "comma-separated client addresses of a running cluster")
 	f.StringVar(&c.prefix, "prefix", defaultPrefix, "prefix of all keys at --endpoints, which must have no keys yet; an empty value selects the default")
 	c.addFlags(f)
+	f.StringSliceVar(&c.compared, "compare-engines", c.compared, "comma-separated storage engines to measure side by side, each in its own cluster; "+
+		"all selects this program's durable engines; without --targets, the clusters are compact")
+	f.Lookup("compare-engines").DefValue = "" // the help would show "[]"
 	f.StringSliceVar(&c.Workloads, "workloads", c.Workloads, "workloads to run, in order; any of "+strings.Join(workloadNames(), ", "))
 	f.StringVar(&c.At, "at", c.At, "endpoints of --targets to connect to: all (round robin) or leader")
 	f.IntVar(&c.Conns, "conns", c.Conns, "number of gRPC connections")
@@ -133,9 +138,9 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.IntVar(&c.Watchers, "watchers", c.Watchers, "number of watchers in the watch workloads")
 }
 
-// Validate reports every violation at once, and reads the list of targets.
+// Validate reads the lists of targets and engines, and reports every violation at once.
 func (c *Config) Validate() error {
-	errs := []error{c.validate(), oneOf("workloads", workloadNames(), c.Workloads...), oneOf("at", []string{atAll, atLeader}, c.At),
+	errs := []error{c.validate(), c.validateEngines(), oneOf("workloads", workloadNames(), c.Workloads...), oneOf("at", []string{atAll, atLeader}, c.At),
 		atLeast("members", c.Members, 1), positive("conns", c.Conns), positive("clients", c.Clients), positive("rounds", c.Rounds),
 		positive("keys", c.Keys), atLeast("key-size", c.KeySize, 8), atLeast("value-size", c.ValueSize, 16),
 		positive("watchers", c.Watchers), atLeast("rate", c.Rate, 0)}
@@ -149,6 +154,40 @@ func (c *Config) Validate() error {
 		errs = append(errs, errors.New("--total is 0: the workload watch-past needs the number of past events"))
 	}
 	return errors.Join(errs...)
+}
+
+// validateEngines completes the settings for --compare-engines, and refuses unknown engines. It requires c.Targets.
+// If another program serves the clusters, that program checks the names when it starts.
+func (c *Config) validateEngines() error {
+	if slices.Equal(c.compared, []string{"all"}) {
+		c.compared = stored.DurableEngines()
+	}
+	if len(c.compared) > 0 && len(c.Targets) == 0 {
+		c.Targets = []harness.Kind{harness.Compact}
+	}
+	if self, _ := os.Executable(); c.Quartet != self || !slices.ContainsFunc(c.Targets, harness.Kind.Quartet) {
+		return nil
+	}
+	known := append(stored.DurableEngines(), stored.EngineMemory)
+	mixed := strings.Fields(strings.ReplaceAll(c.Engine, ",", " "))
+	return errors.Join(oneOf("engine", known, mixed...), oneOf("compare-engines", known, c.compared...))
+}
+
+// clusters returns the options of every cluster to start. With --compare-engines, each target of Quartet has one cluster
+// for each engine.
+func (c *Config) clusters(bins *harness.Binaries) (all []harness.Options) {
+	for _, kind := range c.Targets {
+		opts := c.options(kind, bins)
+		if len(c.compared) == 0 || !kind.Quartet() {
+			all = append(all, opts)
+			continue
+		}
+		for _, engine := range c.compared {
+			opts.Engine = engine
+			all = append(all, opts)
+		}
+	}
+	return all
 }
 
 // checkClusters reads --targets, which must name only supported kinds, and checks --members.

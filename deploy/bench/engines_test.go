@@ -2,7 +2,11 @@ package bench
 
 import (
 	"bytes"
+	"encoding/csv"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -39,5 +43,45 @@ func TestOnlyEnginesThatRunAreNamed(t *testing.T) {
 		if got := enginesOf(harness.Options{Kind: c.kind, Members: c.members, Engine: "pebble,badger"}); got != c.want {
 			t.Errorf("%+v: got %q", c, got)
 		}
+	}
+}
+
+func TestCompareEnginesMeasuresEachEngineInItsOwnCluster(t *testing.T) {
+	tier.Slow.Require(t)
+	dir := t.TempDir()
+	program, err := harness.NewBinaries(dir).Of(t.Context(), harness.Compact)
+	must(t, err)
+	path := filepath.Join(dir, "results.csv")
+	cmd := Command()
+	cmd.SetArgs([]string{"--quartet-binary", program, "--csv", path, "--compare-engines=all",
+		"--members=1", "--workloads=put", "--conns=1", "--clients=1", "--total=10"})
+	cmd.SetOut(t.Output())
+	cmd.SetErr(t.Output())
+	must(t, cmd.ExecuteContext(t.Context()))
+	text, err := os.ReadFile(path)
+	must(t, err)
+	records, err := csv.NewReader(bytes.NewReader(text)).ReadAll()
+	must(t, err)
+	if len(records) != 3 {
+		t.Fatalf("want a header and two rows, got\n%s", text)
+	}
+	for i, engine := range []string{"badger", "pebble"} {
+		cell := func(column string) string { return records[i+1][slices.Index(records[0], column)] }
+		if cell("target") != "compact:"+engine || cell("engine") != engine || cell("data_bytes") == "0" {
+			t.Errorf("want a row of %s with its disk space, got\n%s", engine, text)
+		}
+	}
+}
+
+func TestCompareEnginesStartsEtcdOnce(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.targets, cfg.compared = "split,etcd37", []string{"pebble", "memory"}
+	must(t, cfg.Validate())
+	var got []string
+	for _, opts := range cfg.clusters(nil) {
+		got = append(got, string(opts.Kind)+":"+enginesOf(opts))
+	}
+	if want := []string{"split:pebble", "split:memory", "etcd37:"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

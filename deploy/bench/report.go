@@ -30,7 +30,9 @@ type Row struct {
 	// LowestRatio and HighestRatio are those of speed between the rounds furthest apart.
 	LowestRatio, HighestRatio float64
 
-	engines string // see enginesOf; empty if unknown
+	engines   string  // see enginesOf; empty if unknown
+	written   float64 // bytes sent to the disk per operation, all server processes; 0: unknown
+	dataBytes int64   // disk space of all data directories after the last round; 0: unknown
 }
 
 // newRow summarizes the rounds of one workload on one target.
@@ -48,6 +50,7 @@ func newRow(workload string, tg *target, samples []sample) Row {
 	r.LeaderCPU = median(samples, func(s sample) time.Duration { return s.leaderCPU / time.Duration(s.ops) })
 	r.ServerCPU = median(samples, func(s sample) time.Duration { return s.serverCPU / time.Duration(s.ops) })
 	r.ClientCPU = median(samples, func(s sample) time.Duration { return s.clientCPU / time.Duration(s.ops) })
+	r.written = median(samples, func(s sample) float64 { return float64(s.serverWritten) / float64(s.ops) })
 	return r
 }
 
@@ -97,12 +100,14 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 	if len(cfg.Endpoints) == 0 || len(cfg.Targets) > 0 || cfg.targets != "" { // the size of a running cluster is unknown
 		caption = fmt.Sprintf("%d members, %s", cfg.Members, caption)
 	}
-	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | servers' peak MB | engine"
+	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | " +
+		"servers' peak MB | disk writes B/op | disk MB | engine"
 	return writeTable(w, caption, header, rows, func(r Row) string {
-		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s | %s",
+		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s | %s | %s | %s",
 			workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, r.speedRatios(),
 			latency(r.P50), latency(r.P99), latency(r.P999), known(micros(r.ServerCPU), 1), ratio(r.CPURatio),
-			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0), cmp.Or(r.engines, "–"))
+			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0),
+			known(r.written, 0), known(float64(r.dataBytes)/(1<<20), 0), cmp.Or(r.engines, "–"))
 	})
 }
 
@@ -111,12 +116,14 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 func WriteCSV(w io.Writer, rows []Row) error {
 	out := csv.NewWriter(w)
 	records := [][]string{{"workload", "target", "ops_per_second", "lowest", "highest", "speed_ratio", "p50_us", "p99_us",
-		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes", "p999_us", "leader_cpu_us_per_op", "engine"}}
+		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes", "p999_us", "leader_cpu_us_per_op",
+		"written_bytes_per_op", "data_bytes", "engine"}}
 	number := func(f float64) string { return strconv.FormatFloat(f, 'f', 2, 64) }
 	for _, r := range rows {
 		records = append(records, []string{r.Workload, r.Target, number(r.PerSecond), number(r.Lowest), number(r.Highest), number(r.SpeedRatio),
 			number(micros(r.P50)), number(micros(r.P99)), number(micros(r.ServerCPU)), number(r.CPURatio), number(micros(r.ClientCPU)),
-			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU)), r.engines})
+			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU)),
+			number(r.written), strconv.FormatInt(r.dataBytes, 10), r.engines})
 	}
 	return out.WriteAll(records)
 }

@@ -35,9 +35,9 @@ func benchCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.AddFlagSet(client.fs) // skips --endpoints
 	variable := clientVariables["endpoints"]
-	flags.Lookup("endpoints").Usage += "; with --targets, the variable is ignored ($" + variable + ")"
+	flags.Lookup("endpoints").Usage += "; with --targets or --compare-engines, the variable is ignored ($" + variable + ")"
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if flags.Changed("endpoints") || flags.Changed("targets") {
+		if flags.Changed("endpoints") || flags.Changed("targets") || flags.Changed("compare-engines") {
 			return nil
 		}
 		return flags.Set("endpoints", os.Getenv(variable))

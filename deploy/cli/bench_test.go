@@ -25,6 +25,7 @@ func TestBenchReadsTheEndpointsVariableOnlyWithoutTargets(t *testing.T) {
 		{"a:1", "--endpoints=c:1", "[c:1]"},
 		{"a:1", "--targets=compact", "[]"},
 		{"a:1", "--targets=", "[]"},
+		{"a:1", "--compare-engines=all", "[]"},
 	} {
 		t.Setenv("QUARTET_ENDPOINTS", c.variable)
 		cmd := benchCommand()
@@ -32,6 +33,23 @@ func TestBenchReadsTheEndpointsVariableOnlyWithoutTargets(t *testing.T) {
 		got := cmd.Flag("endpoints").Value.String()
 		if err != nil || got != c.want {
 			t.Errorf("%+v: got %s, %v", c, got, err)
+		}
+	}
+}
+
+func TestBenchChecksEnginesBeforeAnyStart(t *testing.T) {
+	const accepted = "absent-directory"
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), accepted)) // a run that passes the check fails here
+	for args, want := range map[string]string{
+		"--compare-engines=badger,rocks":                 `--compare-engines "rocks": use one of [badger pebble memory]`,
+		"--targets=compact --engine=badger,rocks":        `--engine "rocks": use one of [badger pebble memory]`,
+		"--compare-engines=all --engine=pebble":          "[compare-engines engine]",
+		"--compare-engines=Pebble,memory":                accepted,
+		"--targets=etcd34 --engine=rocks":                accepted,
+		"--compare-engines=rocks --quartet-binary=other": accepted,
+	} {
+		if _, out := execute(t.Context(), strings.Fields("quartet bench "+args)...); !strings.Contains(out, want) {
+			t.Errorf("%s: got %s, want %s", args, out, want)
 		}
 	}
 }

@@ -26,7 +26,8 @@ func AcceptSpellings(fs *pflag.FlagSet) {
 			f.Value = respelled{f.Value, spell}
 		}
 		switch f.Name {
-		case "engine", "engine-profile", "log-level", "log-format", "logger", "auto-compaction-mode", "initial-cluster-state", "metrics", "write-out":
+		case "engine", "compare-engines", "engine-profile", "log-level", "log-format", "logger", "auto-compaction-mode",
+			"initial-cluster-state", "metrics", "write-out":
 			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.ToLower(v), nil }}
 		case "tls-min-version", "tls-max-version":
 			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.Replace(strings.ToLower(v), "tls", "TLS", 1), nil }}
