@@ -26,8 +26,12 @@ COPY --from=build /image/ca-certificates.crt /usr/share/quartet/ca-certificates.
 COPY --from=build --chown=65532:65532 /image/data /data
 COPY --from=build --chown=65532:65532 /image/certs /certs
 COPY --from=build --chown=65532:65532 /image/restore /restore
+# The option WithDataDir of Testcontainers' etcd module selects this directory.
+COPY --from=build --chown=65532:65532 /image/data /data.etcd
 # COPY keeps the mode of /tmp only as part of its parent directory.
 COPY --from=build /image/root /
+# There is no WORKDIR, because relative paths in the flags of existing containers start at /.
+# A member without --data-dir recognizes the image by the path /quartet, and then uses /data/<name>.etcd.
 USER 65532:65532
 ENTRYPOINT ["/quartet"]
 CMD ["etcd"]

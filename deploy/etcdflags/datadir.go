@@ -2,10 +2,35 @@ package etcdflags
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/gatewayd"
 )
+
+// The paths of the program and of the directory for data in Quartet's container image.
+const (
+	imageProgram = "/quartet"
+	imageData    = "/data"
+)
+
+// defaultDataDir returns etcd's default, <name>.etcd in the working directory. The container image starts in /, where
+// its user cannot write. In the image, a directory that is missing and cannot be created is therefore placed in /data.
+func defaultDataDir(name string) string {
+	dir := name + ".etcd"
+	program, _ := os.Executable() // empty after an error
+	if _, err := os.Lstat(dir); program != imageProgram || !errors.Is(err, fs.ErrNotExist) {
+		return dir
+	}
+	if err := unix.Access(filepath.Dir(dir), unix.W_OK); errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
+		return filepath.Join(imageData, dir)
+	}
+	return dir
+}
 
 // warnOfDefaultDataDir begins with the words of etcd's warning. A Compose file for Bitnami's image leaves the directory
 // to that image's script, and must set one of three variables, by which it is recognized.

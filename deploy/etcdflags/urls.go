@@ -17,7 +17,7 @@ const defaultCluster = "default=http://localhost:2380"
 // addresses reads the member's name, directories and URLs.
 func (c *Config) addresses() (problems []error) {
 	v := c.values
-	c.DataDir, c.WALDir = cmp.Or(v["data-dir"], v["name"]+".etcd"), v["wal-dir"]
+	c.DataDir, c.WALDir = cmp.Or(v["data-dir"], defaultDataDir(v["name"])), v["wal-dir"]
 	for _, flag := range []string{"name", "initial-cluster"} {
 		v[flag] = strings.ToValidUTF8(v[flag], "\uFFFD") // etcd stores names as JSON, which does the same
 	}
