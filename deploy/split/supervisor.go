@@ -2,6 +2,7 @@ package split
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -77,6 +78,8 @@ func supervise(ctx context.Context, dir string, log *slog.Logger, processes []pr
 	return nil
 }
 
+// start starts a process whose output is appended to its file in logs/. If the process exits before the supervisor stops
+// it, a warning reports the cause.
 func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 	logs := filepath.Join(dir, "logs")
 	if err := os.MkdirAll(logs, 0o755); err != nil {
@@ -87,6 +90,10 @@ func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 		return nil, err
 	}
 	defer out.Close()
+	offset, err := out.Seek(0, io.SeekEnd)
+	if err != nil {
+		return nil, err
+	}
 	c := &child{process: p, done: make(chan struct{})}
 	c.cmd = exec.Command(self, p.args...)
 	// Only the supervisor reports to systemd: a child would report the whole cluster as ready or stopping.
@@ -107,9 +114,26 @@ func start(dir, self string, p process, log *slog.Logger) (*child, error) {
 			log.Info("process stopped", "name", p.name)
 			return
 		}
-		log.Warn("process exited and will not be restarted", "name", p.name, "state", c.cmd.ProcessState.String(), "err", err)
+		if c.cmd.ProcessState.ExitCode() == 1 { // after a signal or a panic, the log does not end with an error
+			err = lastError(out.Name(), offset)
+		}
+		log.Warn("process exited and will not be restarted", "name", p.name, "state", c.cmd.ProcessState.String(), "err", err, "log", out.Name())
 	}()
 	return c, nil
+}
+
+// lastError returns the error with which a failed daemon has ended its log. The daemon's output begins at offset.
+// An error in plain text follows the program's name, and can have several lines. A structured log has it in the last record.
+func lastError(path string, offset int64) error {
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	output := "\n" + strings.TrimSpace(string(content[min(int(offset), len(content)):]))
+	if _, text, found := strings.Cut(output, "\nquartet: "); found {
+		return errors.New(text)
+	}
+	return errors.New(output[strings.LastIndex(output, "\n")+1:])
 }
 
 // stopAll asks the children to end, last started first, and kills those that

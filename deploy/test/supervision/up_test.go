@@ -1,0 +1,30 @@
+package supervision
+
+import (
+	"net"
+	"strings"
+	"testing"
+)
+
+// All starts use one directory, so the log of gatewayd already has another error at the last start.
+func TestSplitShowsWhyADaemonCannotStart(t *testing.T) {
+	busy, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer busy.Close()
+	dir, command := t.TempDir(), up(t, "--split", "--members=1")
+	for _, c := range []struct{ format, variable, value, want string }{
+		{"text", "QUARTET_CONSENSUSD_ELECTION_TIMEOUT", "1", `err="--election-timeout=1ms: must be`}, // the first of two lines
+		{"json", "QUARTET_GATEWAYD_CONFIG_FILE", "absent.yaml", `"error":"--config-file: open absent.yaml`},
+		{"json", "QUARTET_GATEWAYD_CONSOLE_LISTEN", busy.Addr().String(), "address already in use"}, // a log record
+	} {
+		t.Run(c.variable, func(t *testing.T) {
+			t.Setenv(c.variable, c.value)
+			s := start(t, dir, append(command, "--log-format="+c.format)...)
+			s.waitForOutput("will not be restarted")
+			stop(s)
+			if got := read(t, s.output); !strings.Contains(got, c.want) || strings.Contains(got, "absent") != strings.Contains(c.want, "absent") {
+				t.Errorf("want only the error %q, got:\n%s", c.want, got)
+			}
+		})
+	}
+}
