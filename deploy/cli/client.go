@@ -50,13 +50,20 @@ func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	return f
 }
 
-// config returns the configuration of a client that connects at its first call.
+// ignoredVariable is the annotation of a client flag that has no value although etcdctl's variable for it is set.
+const ignoredVariable = "ignored-variable"
+
+// config returns the configuration of a client that connects at its first call. It reads clientVariables. It only notes
+// etcdctl's variables for withIgnoredVariables, because they may be meant for another cluster.
 func (f *clientFlags) config() (clientv3.Config, error) {
 	for name, variable := range clientVariables {
 		if value := os.Getenv(variable); value != "" && !f.fs.Changed(name) {
 			if err := f.fs.Set(name, value); err != nil {
 				return clientv3.Config{}, fmt.Errorf("%s: %w", variable, err)
 			}
+		}
+		if ignored := "ETCDCTL_" + strings.ToUpper(name); os.Getenv(ignored) != "" && !f.fs.Changed(name) {
+			_ = f.fs.SetAnnotation(name, ignoredVariable, []string{ignored}) // the flag exists
 		}
 	}
 	c := clientv3.Config{Endpoints: f.endpoints, DialTimeout: askMax, Logger: zap.NewNop()}

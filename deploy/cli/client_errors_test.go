@@ -178,3 +178,43 @@ func TestLoginInAnOutageReportsTheReasonOfHealth(t *testing.T) {
 		}
 	}
 }
+
+func TestErrorsNameTheIgnoredVariablesOfEtcdctl(t *testing.T) {
+	const incomplete = "status --cert=without-key" // fails before it connects
+	for _, c := range []struct{ env, args, want string }{
+		{"", incomplete, ""},
+		{"ETCDCTL_USER=root:hush", incomplete, "USER"},
+		{"ETCDCTL_USER=root:hush QUARTET_USER=a:b", incomplete, ""},
+		{"ETCDCTL_USER=root:hush", incomplete + " --user=a:b", ""},
+		{"ETCDCTL_CACERT=hush ETCDCTL_CERT=hush ETCDCTL_KEY=hush ETCDCTL_ENDPOINTS=hush:1", incomplete, "CACERT ENDPOINTS KEY"},
+		{"ETCDCTL_CERT=hush ETCDCTL_ENDPOINTS=hush:1", "member list --key=without-cert " + closedAddress(t), "CERT"},
+		{"ETCDCTL_USER=root:hush", "backup run --cert=without-key --to=" + t.TempDir(), "USER"},
+		{"ETCDCTL_USER=root:hush", "backup restore --from=" + t.TempDir() + " --data-dir=" + t.TempDir(), ""}, // needs no cluster
+	} {
+		t.Run(c.env+" "+strings.Fields(c.args)[0], func(t *testing.T) {
+			for flag, variable := range clientVariables {
+				t.Setenv(variable, "")
+				t.Setenv("ETCDCTL_"+strings.ToUpper(flag), "")
+			}
+			for assignment := range strings.FieldsSeq(c.env) {
+				name, value, _ := strings.Cut(assignment, "=")
+				t.Setenv(name, value)
+			}
+			root, args := command(), strings.Fields(c.args)
+			root.SetArgs(args)
+			cmd, err := root.ExecuteContextC(t.Context())
+			if err == nil {
+				t.Fatal("the command has succeeded")
+			}
+			got := withHint(cmd, args, err).Error()
+			for name := range strings.FieldsSeq(c.want) {
+				if !strings.Contains(got, "ETCDCTL_"+name) || !strings.Contains(got, "QUARTET_"+name) {
+					t.Errorf("the error does not name both variables for %s: %s", name, got)
+				}
+			}
+			if strings.Count(got, "ETCDCTL_") != len(strings.Fields(c.want)) || strings.Contains(got, "hush") {
+				t.Errorf("the error has another variable or a value: %s", got)
+			}
+		})
+	}
+}

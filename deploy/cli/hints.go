@@ -37,8 +37,19 @@ func withHint(cmd *cobra.Command, args []string, err error) error {
 		return withArgumentHint(cmd, cmd.Flags().Args(), err)
 	}
 	if cmd.Flag("user") != nil && cmd.Parent().Name() != "backup" { // in a backup, a timeout may be the bucket's
-		return withRemedy(err)
+		err = withRemedy(err)
 	}
+	return withIgnoredVariables(cmd, err)
+}
+
+// withIgnoredVariables adds a line for each variable of etcdctl that the user may have expected cmd to read.
+// It omits the values, which can hold passwords.
+func withIgnoredVariables(cmd *cobra.Command, err error) error {
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		for _, variable := range f.Annotations[ignoredVariable] {
+			err = fmt.Errorf("%w\n%s is set, but only etcdctl reads it; for this command, set %s or --%s", err, variable, clientVariables[f.Name], f.Name)
+		}
+	})
 	return err
 }
 
