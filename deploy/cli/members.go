@@ -128,10 +128,28 @@ func (t *memberTool) list(cmd *cobra.Command) error {
 	return w.Flush()
 }
 
-// add adds a member, probes its peer URLs, and prints the flags to start it with.
+// checkJoinable refuses a cluster whose members share one process. Their peer URLs name no network address.
+func (t *memberTool) checkJoinable(ctx context.Context) error {
+	resp, err := t.client.MemberList(ctx, clientv3.WithSerializable()) // without a quorum, MemberAdd reports the cause
+	if err != nil {
+		return err
+	}
+	for _, m := range resp.Members {
+		if len(m.PeerURLs) > 0 && strings.HasPrefix(m.PeerURLs[0], "inproc://") {
+			return errors.New("no member can join this cluster, because its members run in one process and have no peer ports; " +
+				`run "quartet up --members N" with a new --data-dir, or use the Compose cluster: see "Grow to five members" in docs/compose.md`)
+		}
+	}
+	return nil
+}
+
+// add adds a member if the cluster can be joined. It then probes the member's peer URLs, and prints the flags to start it with.
 func (t *memberTool) add(ctx context.Context, out, hints io.Writer, name string, urls []string, learner, promote bool) error {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
+	if err := t.checkJoinable(ctx); err != nil {
+		return err
+	}
 	add := t.client.MemberAdd
 	if learner {
 		add = t.client.MemberAddAsLearner

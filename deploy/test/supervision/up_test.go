@@ -2,8 +2,11 @@ package supervision
 
 import (
 	"net"
+	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
 // All starts use one directory, so the log of gatewayd already has another error at the last start.
@@ -25,6 +28,29 @@ func TestSplitShowsWhyADaemonCannotStart(t *testing.T) {
 			if got := read(t, s.output); !strings.Contains(got, c.want) || strings.Contains(got, "absent") != strings.Contains(c.want, "absent") {
 				t.Errorf("want only the error %q, got:\n%s", c.want, got)
 			}
+		})
+	}
+}
+
+func TestMemberAddRefusesOnlyAClusterInOneProcess(t *testing.T) {
+	for _, c := range []struct {
+		split   string
+		members int
+	}{{"--split=false", 1}, {"--split=true", 2}} {
+		t.Run(c.split, func(t *testing.T) {
+			first := freePorts(t, 2)
+			client := ports.Loopback(first)
+			s := start(t, t.TempDir(), program, "up", c.split, "--members=1", "--console-addr=", "--client-addr="+client)
+			s.expect("READY=1")
+			out, err := exec.Command(program, "member", "add", "m2", "--learner", "--peer-urls=http://"+ports.Loopback(first+1), "--endpoints="+client).CombinedOutput()
+			if refuses := c.members == 1; refuses != (err != nil) || refuses != strings.Contains(string(out), "quartet up --members") {
+				t.Errorf("got %v: %s", err, out)
+			}
+			list, err := exec.Command(program, "member", "list", client).CombinedOutput()
+			if err != nil || strings.Count(string(list), "\n") != 1+c.members {
+				t.Errorf("want %d members, got %v:\n%s", c.members, err, list)
+			}
+			stop(s)
 		})
 	}
 }
