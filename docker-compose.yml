@@ -5,7 +5,11 @@
 #   bin/etcdctl put /hello world    (127.0.0.1:2379 on the host, and quartet:2379 in a container)
 #
 # docs/compose.md is the guide, and docs/reference/compose.md describes the variables and the profiles. An application
-# includes deploy/docker/include.yml instead, which "go test ./deploy/test/compose -update" generates from this file.
+# includes deploy/docker/include.yml instead, and deploy/docker/five-members.yml adds two members.
+# "go test ./deploy/test/compose -update" generates both from this file.
+#
+# Keep each list of ports and volumes sorted by its targets. Compose 1.29 sorts them when it merges a second file, and
+# would take another order for a change.
 
 x-daemon: &daemon
   image: ${QUARTET_IMAGE:-quartet:latest}
@@ -44,6 +48,11 @@ x-tls: &tls
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN:-}
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME:-}
 
+x-cache: &cache
+  QUARTET_GATEWAYD_CACHE_BYTES: ${QUARTET_GATEWAYD_CACHE_BYTES:-}
+  QUARTET_GATEWAYD_CACHE_PREFIXES: ${QUARTET_GATEWAYD_CACHE_PREFIXES:-}
+  QUARTET_GATEWAYD_MAX_STALENESS: ${QUARTET_GATEWAYD_MAX_STALENESS:-}
+
 x-bucket: &bucket
   AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
   AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
@@ -61,6 +70,8 @@ x-consensusd: &consensusd
     QUARTET_CONSENSUSD_LISTEN: 0.0.0.0:2480
     QUARTET_CONSENSUSD_METRICS_LISTEN: 0.0.0.0:2490
     QUARTET_CONSENSUSD_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
+    QUARTET_CONSENSUSD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
+    QUARTET_CONSENSUSD_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
     QUARTET_CONSENSUSD_TLS_CERT: /certs/consensusd.crt
     QUARTET_CONSENSUSD_TLS_KEY: /certs/consensusd.key
     QUARTET_CONSENSUSD_TLS_CA: /certs/ca.crt
@@ -87,6 +98,8 @@ x-leased: &leased
     QUARTET_LEASED_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
     QUARTET_LEASED_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
     QUARTET_LEASED_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
+    QUARTET_LEASED_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
+    QUARTET_LEASED_GRACE: ${QUARTET_ELECTION_TIMEOUT:-}
     QUARTET_LEASED_TLS_CERT: /certs/leased.crt
     QUARTET_LEASED_TLS_KEY: /certs/leased.key
     QUARTET_LEASED_TLS_CA: /certs/ca.crt
@@ -108,6 +121,9 @@ x-member: &member
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+    QUARTET_MEMBER_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
+    ETCD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
+    ETCD_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
     ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
     ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
 
@@ -128,7 +144,7 @@ services:
     environment: *client
     volumes: ["certs:/certs:ro", "tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
-    ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
+    ports: ["127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378", "${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379"]
     networks: [clients, default]
     depends_on: [gatewayd]
     healthcheck:
@@ -157,10 +173,11 @@ services:
     user: "0:0"
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
     # SELinux would hide .env. The mount option z is no alternative, because it would relabel the user's whole directory.
-    security_opt: ["no-new-privileges:true", label=disable]
+    security_opt: [label=disable, "no-new-privileges:true"]
     command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status]
     environment:
-      <<: [*bucket, *tls]
+      <<: [*bucket, *cache, *tls]
+      COMPOSE_FILE: ${COMPOSE_FILE:-}
       COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
       QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
       QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
@@ -168,13 +185,19 @@ services:
       QUARTET_BACKUP_DIR: ${QUARTET_BACKUP_DIR:-}
       QUARTET_BACKUP_URL: ${QUARTET_BACKUP_URL:-}
       QUARTET_BIND: ${QUARTET_BIND:-}
+      QUARTET_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
       QUARTET_CHECK_IGNORE: ${QUARTET_CHECK_IGNORE:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
+      QUARTET_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
       QUARTET_ENGINE: ${QUARTET_ENGINE:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
       QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
+      QUARTET_ENGINE_4: ${QUARTET_ENGINE_4:-}
+      QUARTET_ENGINE_5: ${QUARTET_ENGINE_5:-}
       QUARTET_ENV_FILE: ${QUARTET_ENV_FILE:-}
+      QUARTET_GATEWAYS: ${QUARTET_GATEWAYS:-}
+      QUARTET_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
       QUARTET_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
@@ -185,7 +208,7 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data", "tmp:/tmp", ".:/clone:ro"]
+    volumes: ["certs:/certs:ro", ".:/clone:ro", "${QUARTET_BACKUP_DIR:-backups}:/data", "tmp:/tmp"]
     network_mode: none
     depends_on: {certs: {condition: service_completed_successfully}}
 
@@ -202,7 +225,8 @@ services:
       "--consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480", "--nats=nats://nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m,
       --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, --backup-status-file=/tmp/backup-status, *log-level]
     environment:
-      <<: *tls
+      <<: [*cache, *tls]
+      QUARTET_GATEWAYD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_NAME_FROM_DNS: "true" # the container's name instead of its ID
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
@@ -210,7 +234,7 @@ services:
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     volumes: ["certs:/certs:ro", "tmp:/tmp:ro"]
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
-    ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1::2379"]
     networks: [daemons, bus, clients]
     depends_on: [consensusd-1, consensusd-2, consensusd-3, stored-1, stored-2, stored-3, leased-1, leased-2, leased-3]
     healthcheck: {<<: *ready, start_period: 2m}
@@ -218,11 +242,11 @@ services:
   consensusd-1:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
-    volumes: ["consensus-1:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "consensus-1:/data"]
   stored-1:
     <<: *stored
     command: [stored, --name=stored-1, *engine, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
-    volumes: ["store-1:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "store-1:/data"]
   leased-1:
     <<: *leased
     command: [leased, "--consensus=consensusd-1:2480", "--store=stored-1:2481", "--seed=consensusd-1:2480,consensusd-2:2480,consensusd-3:2480"]
@@ -230,11 +254,11 @@ services:
   consensusd-2:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
-    volumes: ["consensus-2:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "consensus-2:/data"]
   stored-2:
     <<: *stored
     command: [stored, --name=stored-2, *engine, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
-    volumes: ["store-2:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "store-2:/data"]
   leased-2:
     <<: *leased
     command: [leased, "--consensus=consensusd-2:2480", "--store=stored-2:2481", "--seed=consensusd-2:2480,consensusd-1:2480,consensusd-3:2480"]
@@ -242,11 +266,11 @@ services:
   consensusd-3:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
-    volumes: ["consensus-3:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "consensus-3:/data"]
   stored-3:
     <<: *stored
     command: [stored, --name=stored-3, *engine, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
-    volumes: ["store-3:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "store-3:/data"]
   leased-3:
     <<: *leased
     command: [leased, "--consensus=consensusd-3:2480", "--store=stored-3:2481", "--seed=consensusd-3:2480,consensusd-1:2480,consensusd-2:2480"]
@@ -264,7 +288,7 @@ services:
     build: {context: ., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"},
       labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
     command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,gatewayd,nats,consensusd-1,consensusd-2,consensusd-3,stored-1,stored-2,stored-3,leased-1,leased-2,leased-3",
-      "--hosts=single,member-1,member-2,member-3", "--hosts=${QUARTET_HOSTS:-}"]
+      "--hosts=consensusd-4,consensusd-5,stored-4,stored-5,leased-4,leased-5", "--hosts=single,member-1,member-2,member-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["certs:/certs"]
     read_only: true
     network_mode: none
@@ -275,27 +299,27 @@ services:
     command: [member, --self-heal, --name=m1, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://member-1:2379", --adapt-client-urls,
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
-    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379"]
     networks: {members: {}, peers: {aliases: [member-1.peers.internal]}}
-    volumes: ["member-1:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "member-1:/data"]
 
   member-2:
     <<: *member
     command: [member, --self-heal, --name=m2, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://member-2:2379", --adapt-client-urls,
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
-    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379"]
     networks: {members: {}, peers: {aliases: [member-2.peers.internal]}}
-    volumes: ["member-2:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "member-2:/data"]
 
   member-3:
     <<: *member
     command: [member, --self-heal, --name=m3, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://member-3:2379", --adapt-client-urls,
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
-    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379"]
     networks: {members: {}, peers: {aliases: [member-3.peers.internal]}}
-    volumes: ["member-3:/data", "certs:/certs:ro"]
+    volumes: ["certs:/certs:ro", "member-3:/data"]
 
   single:
     <<: *daemon
@@ -303,8 +327,8 @@ services:
     entrypoint: [/quartet, compose-member]
     command: [member, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://single:2379", --adapt-client-urls]
-    ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
-    volumes: ["single:/data", "certs:/certs:ro"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379"]
+    volumes: ["certs:/certs:ro", "single:/data"]
     networks: [clients]
     working_dir: /data
     depends_on: {check-members: {condition: service_completed_successfully}}
@@ -320,7 +344,7 @@ services:
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: gatewayd:2379
-    volumes: ["${QUARTET_BACKUP_DIR:-backups}:/data", "certs:/certs:ro", "tmp:/tmp"]
+    volumes: ["certs:/certs:ro", "${QUARTET_BACKUP_DIR:-backups}:/data", "tmp:/tmp"]
     working_dir: /tmp
     networks: [clients]
     depends_on: {gatewayd: {condition: service_healthy}}

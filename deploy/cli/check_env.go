@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -20,11 +21,16 @@ import (
 // rootPasswordBytesMax is the limit of bcrypt.
 const rootPasswordBytesMax = 72
 
+// timingFlags are the flags for Raft's timing, which a separate consensusd and a member limit differently.
+const timingFlags = "--election-timeout=$QUARTET_ELECTION_TIMEOUT --heartbeat-interval=$QUARTET_HEARTBEAT_INTERVAL"
+
 // composeChecks are command lines that use the variables of docker-compose.yml. The addresses only satisfy required flags.
 var composeChecks = []string{
-	"leased --consensus=c:1 --store=s:1 --log-level=$QUARTET_LOG_LEVEL " +
+	"consensusd --member=name=default,peer=http://c:1 " + timingFlags,
+	"leased --consensus=c:1 --store=s:1 --log-level=$QUARTET_LOG_LEVEL --checkpoint-interval=$QUARTET_CHECKPOINT_INTERVAL --grace=$QUARTET_ELECTION_TIMEOUT " +
 		"--auto-compaction-mode=$QUARTET_AUTO_COMPACTION_MODE --auto-compaction-retention=$QUARTET_AUTO_COMPACTION_RETENTION",
-	"gatewayd --consensus=c:1 --console-writes=$QUARTET_CONSOLE_WRITES --cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
+	"gatewayd --consensus=c:1 --election-timeout=$QUARTET_ELECTION_TIMEOUT --console-writes=$QUARTET_CONSOLE_WRITES " +
+		"--cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
 	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
 }
 
@@ -48,11 +54,12 @@ type envCheck struct {
 	user                          int
 	members, forget               bool
 
-	warnings    io.Writer
-	settings    map[string]string   // as the user wrote them
-	lines       map[string][]string // for each name, the text after "=" in each file
-	overrides   string              // the text of the user's override files
-	wantsBackup bool                // a setting asks for a backup
+	warnings      io.Writer
+	settings      map[string]string   // as the user wrote them
+	lines         map[string][]string // for each name, the text after "=" in each file
+	overrides     string              // the text of the user's override files
+	overrideFiles []string            // their names
+	wantsBackup   bool                // a setting asks for a backup
 }
 
 // checkEnvCommand is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
@@ -75,13 +82,14 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 		return os.Remove(c.statusFile)
 	}
 	if c.members { // the service "check" has done the rest
-		return c.checkBackupRuns()
+		return errors.Join(c.checkBackupRuns(), checkCommandLine("member --data-dir=/tmp/unused "+timingFlags))
 	}
 	c.readSettings()
 	if c.user != 0 {
 		err = errors.Join(syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
 	}
-	err = errors.Join(err, c.checkNames(), c.checkValues(), checkEngines(), checkTLS(), c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
+	err = errors.Join(err, c.checkNames(), c.checkValues(), c.checkOverrides(), checkGateways(), checkEngines(), checkTLS(),
+		c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
 	if len(os.Getenv("QUARTET_ROOT_PASSWORD")) > rootPasswordBytesMax {
 		err = errors.Join(err, fmt.Errorf("QUARTET_ROOT_PASSWORD: use at most %d bytes", rootPasswordBytesMax))
 	}
@@ -107,9 +115,19 @@ func (c *envCheck) warn(format string, args ...any) {
 	fmt.Fprintf(c.warnings, "warning: "+format+"\n", args...)
 }
 
+// checkGateways refuses a number of gateways that leaves clients without service.
+func checkGateways() error {
+	value := cmp.Or(os.Getenv("QUARTET_GATEWAYS"), "1")
+	count, err := strconv.Atoi(strings.TrimSpace(value))
+	if err != nil || count < 1 {
+		return fmt.Errorf("QUARTET_GATEWAYS=%q: must be a number from 1, because only gateways serve clients", value)
+	}
+	return nil
+}
+
 // checkEngines refuses an engine that this program lacks. It also refuses the memory engine, with which only a new store starts.
 func checkEngines() (err error) {
-	for _, name := range []string{"QUARTET_ENGINE", "QUARTET_ENGINE_1", "QUARTET_ENGINE_2", "QUARTET_ENGINE_3"} {
+	for _, name := range []string{"QUARTET_ENGINE", "QUARTET_ENGINE_1", "QUARTET_ENGINE_2", "QUARTET_ENGINE_3", "QUARTET_ENGINE_4", "QUARTET_ENGINE_5"} {
 		engine := os.Getenv(name)
 		if engine != stored.EngineMemory {
 			err = errors.Join(err, checkCommandLine("stored --member-consensus=c:1 --data-dir=/data --engine=$"+name))

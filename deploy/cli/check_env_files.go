@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -50,9 +51,10 @@ func (c *envCheck) readSettings() {
 		paths, _ := filepath.Glob(filepath.Join(dir, "*compose.override.y*ml")) // the pattern is valid
 		for _, path := range paths {
 			c.overrides += c.readFile(path) + "\n"
+			c.overrideFiles = append(c.overrideFiles, filepath.Base(path))
 		}
 	}
-	if !found && isOn("QUARTET_ENV_FILE") {
+	if !found && !offValue.MatchString(os.Getenv("QUARTET_ENV_FILE")) {
 		c.warn("QUARTET_ENV_FILE is not a file below the project's directory, so its names are not checked")
 	}
 }
@@ -69,4 +71,16 @@ func (c *envCheck) readFile(path string) string {
 		c.warn("reading %s in the container failed, so its names are not checked", filepath.Base(path))
 	}
 	return string(text)
+}
+
+// checkOverrides refuses a COMPOSE_FILE that adds members and omits an override file. Compose reads such a file by itself
+// only while the variable is unset, so growing would drop its settings, such as the backup's encryption.
+func (c *envCheck) checkOverrides() (err error) {
+	files := os.Getenv("COMPOSE_FILE")
+	for _, name := range c.overrideFiles {
+		if strings.Contains(files, "five-members.yml") && !strings.Contains(files, name) && !isIgnored("COMPOSE_FILE") {
+			err = errors.Join(err, fmt.Errorf("COMPOSE_FILE: append :%s, or Compose no longer reads that file", name))
+		}
+	}
+	return err
 }

@@ -41,7 +41,9 @@ var (
 	// otherVariables are the variables of docker-compose.yml that are not in protections.
 	otherVariables = strings.Fields(`QUARTET_IMAGE QUARTET_GO_IMAGE QUARTET_PORTS QUARTET_BIND QUARTET_HOSTS QUARTET_GATEWAYS QUARTET_LOG_LEVEL
 		QUARTET_CONSOLE_PORT QUARTET_CONSOLE_WRITES QUARTET_SINGLE_PORT QUARTET_COMPACT_PORT_1 QUARTET_COMPACT_PORT_2 QUARTET_COMPACT_PORT_3
-		QUARTET_ENGINE QUARTET_ENGINE_1 QUARTET_ENGINE_2 QUARTET_ENGINE_3
+		QUARTET_ENGINE QUARTET_ENGINE_1 QUARTET_ENGINE_2 QUARTET_ENGINE_3 QUARTET_ENGINE_4 QUARTET_ENGINE_5
+		QUARTET_ELECTION_TIMEOUT QUARTET_HEARTBEAT_INTERVAL QUARTET_CHECKPOINT_INTERVAL
+		QUARTET_GATEWAYD_CACHE_BYTES QUARTET_GATEWAYD_CACHE_PREFIXES QUARTET_GATEWAYD_MAX_STALENESS
 		QUARTET_AUTO_COMPACTION_MODE QUARTET_AUTO_COMPACTION_RETENTION QUARTET_BACKUP_KEY_ID
 		QUARTET_BACKUP_SECRET QUARTET_TLS_CA QUARTET_TLS_CLIENT_CERT QUARTET_TLS_CLIENT_KEY QUARTET_ENV_FILE QUARTET_CHECK_IGNORE QUARTET_PEER_BIND`)
 	namePrefix = regexp.MustCompile(`^(QUARTET_|ETCD_|GATEWAYD_)+(GATEWAY_|MEMBER_|SINGLE_|COMPACT_|UP_)?`)
@@ -111,7 +113,15 @@ func isNear(name, target string, edits int) bool {
 	return len(parent.SuggestionsFor(name+"=")) > 0
 }
 
-func isOn(variable string) bool { return !offValue.MatchString(os.Getenv(variable)) }
+// isOn reports whether a daemon takes a variable as set. Only a Boolean can be turned off with a word: to a daemon, the
+// path "none" is a path.
+func isOn(variable string) bool {
+	value := os.Getenv(variable)
+	if variable == "QUARTET_GATEWAYD_CLIENT_CERT_AUTH" {
+		return !offValue.MatchString(strings.TrimSpace(value))
+	}
+	return value != ""
+}
 
 func isIgnored(name string) bool { return isListed(name, "QUARTET_CHECK_IGNORE") }
 

@@ -21,7 +21,7 @@ func TestCheckEnvNamesEachBadVariable(t *testing.T) {
 	if err != nil {
 		t.Fatalf("without variables: %v", err)
 	}
-	free := []string{"QUARTET_BIND", "QUARTET_CHECK_IGNORE", "QUARTET_ENV_FILE"} // any text is valid, or Compose checks it
+	free := []string{"QUARTET_BIND", "QUARTET_CHECK_IGNORE", "QUARTET_ENV_FILE", "QUARTET_GATEWAYD_CACHE_PREFIXES"} // any text is valid, or Compose checks it
 	for name := range readComposeFile(t, composeFiles[""])["check"].Environment {
 		if !strings.HasPrefix(name, "QUARTET_") || slices.Contains(free, name) {
 			continue

@@ -9,7 +9,7 @@ COPY . .
 # An image that was pulled some time ago may have an older Go than go.work asks for.
 RUN . deploy/goenv.sh && export GOTOOLCHAIN=auto && \
     go build -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
-    for i in 1 2 3; do mkdir -p /image/restore/store-$i /image/restore/consensus-$i; done && \
+    for i in 1 2 3 4 5; do mkdir -p /image/restore/store-$i /image/restore/consensus-$i; done && \
     mkdir -p -m 1777 /image/root/tmp && \
     mkdir /image/data /image/certs /image/bin && ln -s /quartet /image/bin/etcd && ln -s /quartet /image/bin/quartet && \
     go build -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \

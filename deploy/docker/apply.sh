@@ -6,7 +6,7 @@
 #   apply.sh [FLAG of Compose...] [-- ARGUMENT of "up"...]
 #   apply.sh --upgrade [FLAG of Compose...]                   (see upgrade.sh)
 set -euo pipefail
-for part in project members gateways messages; do . "$(dirname "$0")/$part.sh"; done
+for part in project repair members resize gateways messages; do . "$(dirname "$0")/$part.sh"; done
 
 update_compact() {
   select_members "${compact[@]}"
@@ -20,12 +20,13 @@ update_compact() {
 }
 
 # update_split first starts what is down, which interrupts nothing. The gateways precede the members, which may replace
-# the key that signs tokens.
+# the key that signs tokens. Members leave before the others restart, because a restart waits for all voters.
 update_split() {
   select_split
   up Starting $(stopped "${backend[@]}" quartet)
   require_login stored leased consensusd
   update_gateways
+  resize
   roll 'stored leased' consensusd
   up Restarting $(changed "${prefix}nats")
   # The last "up" starts a stopped backup if its profile is active. An upgrade and include.yml have no such step.
@@ -65,6 +66,11 @@ program=(docker compose)
 docker compose version &>/dev/null || program=(docker-compose)
 while (($#)) && [[ $1 != -- ]]; do program+=("$1"); shift; done
 shift $(($# > 0))
+# These versions include depends_on in a service's hash, but drop it with --no-deps. The next "up" would replace the container again.
+case $(compose version --short | tr -d v) in
+2.?.* | 2.1?.* | 2.2[0-8].* | 2.29.[0-2]*) no_deps= ;;
+*) no_deps=--no-deps ;;
+esac
 
 config=$(compose --profile={,quartet-}{compact,single} config 2>/dev/null) || compose config --quiet
 prefix=$(sed -n 's/^  quartet-gatewayd:$/quartet-/p' <<<"$config" | sort -u) # of include.yml
@@ -72,7 +78,8 @@ gateway=${prefix}gatewayd
 single=${prefix}single
 backup=${prefix}backup
 compact=("$prefix"member-{1,2,3})
-backend=("$prefix"{nats,{consensusd,stored,leased}-{1,2,3}})
+numbers=$(sed -n "s/^  ${prefix}consensusd-\([0-9]*\):\$/\1/p" <<<"$config" | sort -nu) # member N has the name mN
+backend=("${prefix}nats" $(services_in "$numbers" consensusd stored leased))
 new_image=$(service_config "${prefix}certs" | sed -n 's/^    image: //p')
 replicas=$(sed -n "s/.*--scale[= ]$gateway=\([0-9]*\).*/\1/p" <<<"$*")
 replicas=${replicas:-$(service_config "$gateway" | sed -n 's/^ *replicas://p' | tr -dc 0-9)}
@@ -83,14 +90,18 @@ project=$(docker inspect --format '{{index .Config.Labels "com.docker.compose.pr
 read_hashes
 split_runs=$(running quartet "$gateway" "${backend[@]}")
 compact_runs=$(running "${compact[@]}")
-[[ ! $upgrade || $split_runs$compact_runs ]] || fail "The project $project runs no cluster of three members. Use \"make compose\"."
+[[ ! $upgrade || $split_runs$compact_runs ]] || fail "The project $project runs no cluster of three or more members. Use \"make compose\"."
 [[ ! $compact_runs ]] || quietly run_once --no-deps "${prefix}check-members"
 # Any "up" of Compose 2 or later would stop all containers of a changed network. Compose 1.29 refuses it by itself.
-if [[ $split_runs$compact_runs && $(compose ${compact_runs:+--profile="${prefix}compact"} --dry-run up --no-start 2>&1 | grep 'Network .* Removing') ]]; then
+if [[ $split_runs$compact_runs && $(dry_run | grep 'Network .* Removing') ]]; then
   fail "A network has changed, which needs a stopped cluster. Run this, and repeat the command: ${program[*]} --profile '*' down"
 fi
 
+trap interrupted INT
 announce
+repair quartet "$gateway" "${backend[@]}" "${compact[@]}" "$single" "$backup"
+# Some versions of Compose 2 replace all services that depend on a replaced one, so the last "up" must find the checks current.
+for service in "$prefix"check{,-members}; do quietly up Updating $(changed "$service"); done
 [[ ! $compact_runs ]] || update_compact
 [[ ! $split_runs ]] || update_split
 if [[ $upgrade ]]; then
@@ -109,6 +120,10 @@ fi
 # With include.yml, it leaves the application's own services alone.
 [[ $# != 0 || ! $prefix ]] || set -- quartet-ready
 [[ $split_runs$compact_runs ]] || echo 'Starting the containers.'
+if [[ $split_runs$compact_runs && $* != *-recreate* ]] && would_restart_members; then
+  echo 'Note: Compose would now restart members together. This command prevents that, so other services may keep their old settings.'
+  set -- --no-recreate "$@"
+fi
 output=$(compose up --detach "$@" 2>&1) ||
   fail "$output" "The start failed. If no reason is shown above, run: ${program[*]} logs ${prefix}check-members ${prefix}probe"
 
@@ -117,4 +132,5 @@ finish 'The single member'
 select_members "${compact[@]}"
 finish 'The compact cluster'
 select_split
+[[ $split_runs || ! $(running quartet) ]] || resize
 finish 'The cluster' "$backup"

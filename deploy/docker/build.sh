@@ -12,7 +12,7 @@ GOOS=linux go build -ldflags=-s -o "$bin/" ./deploy/cmd/quartet go.etcd.io/etcd/
 umask 022 # the image's user must be able to read its directories
 context=$(mktemp -d bin/image.XXXXXX) # Docker's snap cannot see the host's /tmp
 trap 'rm -rf "$context"' EXIT
-mkdir -p "$context"/image/{data,certs,root/tmp,bin,restore/{store,consensus}-{1,2,3}}
+mkdir -p "$context"/image/{data,certs,root/tmp,bin,restore/{store,consensus}-{1,2,3,4,5}}
 chmod 1777 "$context/image/root/tmp"
 ln -s /quartet "$context/image/bin/etcd"
 ln -s /quartet "$context/image/bin/quartet"

@@ -18,7 +18,7 @@ scale_gateways() {
   fi
   (($(running "$gateway" | wc -l) != replicas)) || return 0
   echo 'Scaling the gateways.'
-  quietly compose up --detach --no-deps --scale "$gateway=$replicas" "$gateway"
+  quietly compose up --detach $no_deps --no-recreate --scale "$gateway=$replicas" "$gateway"
 }
 
 # replace_gateways lets the new gateways serve before the old ones stop.
@@ -27,7 +27,7 @@ replace_gateways() {
   echo 'Replacing the gateways.'
   remove $(outdated "$gateway" | grep -vxF "$(running "$gateway")") # "up" would start them with their old settings
   old=$(outdated "$gateway")
-  quietly compose up --detach --no-deps --no-recreate --scale "$gateway=$(($(wc -w <<<"$old") + replicas))" "$gateway"
+  quietly compose up --detach $no_deps --no-recreate --scale "$gateway=$(($(wc -w <<<"$old") + replicas))" "$gateway"
   started=$(containers "$gateway" | grep -vxF "$old")
   await 'the new gateways are healthy' are_healthy $started
   remove $old

@@ -34,6 +34,10 @@ x-tls: &tls
   QUARTET_GATEWAYD_CLIENT_CRL_FILE: ${QUARTET_GATEWAYD_CLIENT_CRL_FILE:-}
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN:-}
   QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME: ${QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME:-}
+x-cache: &cache
+  QUARTET_GATEWAYD_CACHE_BYTES: ${QUARTET_GATEWAYD_CACHE_BYTES:-}
+  QUARTET_GATEWAYD_CACHE_PREFIXES: ${QUARTET_GATEWAYD_CACHE_PREFIXES:-}
+  QUARTET_GATEWAYD_MAX_STALENESS: ${QUARTET_GATEWAYD_MAX_STALENESS:-}
 x-bucket: &bucket
   AWS_ACCESS_KEY_ID: ${QUARTET_BACKUP_KEY_ID:-}
   AWS_SECRET_ACCESS_KEY: ${QUARTET_BACKUP_SECRET:-}
@@ -49,6 +53,8 @@ x-consensusd: &consensusd
     QUARTET_CONSENSUSD_LISTEN: 0.0.0.0:2480
     QUARTET_CONSENSUSD_METRICS_LISTEN: 0.0.0.0:2490
     QUARTET_CONSENSUSD_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
+    QUARTET_CONSENSUSD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
+    QUARTET_CONSENSUSD_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
     QUARTET_CONSENSUSD_TLS_CERT: /certs/consensusd.crt
     QUARTET_CONSENSUSD_TLS_KEY: /certs/consensusd.key
     QUARTET_CONSENSUSD_TLS_CA: /certs/ca.crt
@@ -73,6 +79,8 @@ x-leased: &leased
     QUARTET_LEASED_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-info}
     QUARTET_LEASED_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-periodic}
     QUARTET_LEASED_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-0}
+    QUARTET_LEASED_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
+    QUARTET_LEASED_GRACE: ${QUARTET_ELECTION_TIMEOUT:-}
     QUARTET_LEASED_TLS_CERT: /certs/leased.crt
     QUARTET_LEASED_TLS_KEY: /certs/leased.key
     QUARTET_LEASED_TLS_CA: /certs/ca.crt
@@ -93,6 +101,9 @@ x-member: &member
     QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+    QUARTET_MEMBER_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
+    ETCD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
+    ETCD_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
     ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
     ETCD_AUTO_COMPACTION_RETENTION: ${QUARTET_AUTO_COMPACTION_RETENTION:-}
 x-flags:
@@ -110,7 +121,7 @@ services:
     environment: *client
     volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
     working_dir: /tmp # "quartet doctor" measures the disk of this volume
-    ports: ["${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379", "127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378"]
+    ports: ["127.0.0.1:${QUARTET_CONSOLE_PORT:-2378}:2378", "${QUARTET_BIND:-127.0.0.1}:${QUARTET_PORTS:-2379}:2379"]
     networks: [quartet-clients, default]
     depends_on: [quartet-gatewayd]
     healthcheck:
@@ -136,10 +147,11 @@ services:
     user: "0:0"
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
     # SELinux would hide .env. The mount option z is no alternative, because it would relabel the user's whole directory.
-    security_opt: ["no-new-privileges:true", label=disable]
+    security_opt: [label=disable, "no-new-privileges:true"]
     command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status, "--prefix=quartet-", "--dirs=/parent,/application"]
     environment:
-      <<: [*bucket, *tls]
+      <<: [*bucket, *cache, *tls]
+      COMPOSE_FILE: ${COMPOSE_FILE:-}
       COMPOSE_PROFILES: ${COMPOSE_PROFILES:-}
       QUARTET_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
       QUARTET_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
@@ -147,13 +159,19 @@ services:
       QUARTET_BACKUP_DIR: ${QUARTET_BACKUP_DIR:-}
       QUARTET_BACKUP_URL: ${QUARTET_BACKUP_URL:-}
       QUARTET_BIND: ${QUARTET_BIND:-}
+      QUARTET_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
       QUARTET_CHECK_IGNORE: ${QUARTET_CHECK_IGNORE:-}
       QUARTET_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-}
+      QUARTET_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
       QUARTET_ENGINE: ${QUARTET_ENGINE:-}
       QUARTET_ENGINE_1: ${QUARTET_ENGINE_1:-}
       QUARTET_ENGINE_2: ${QUARTET_ENGINE_2:-}
       QUARTET_ENGINE_3: ${QUARTET_ENGINE_3:-}
+      QUARTET_ENGINE_4: ${QUARTET_ENGINE_4:-}
+      QUARTET_ENGINE_5: ${QUARTET_ENGINE_5:-}
       QUARTET_ENV_FILE: ${QUARTET_ENV_FILE:-}
+      QUARTET_GATEWAYS: ${QUARTET_GATEWAYS:-}
+      QUARTET_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
       QUARTET_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
@@ -164,7 +182,7 @@ services:
       ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_GATEWAYD_ROOT_PASSWORD:-}
       QUARTET_MEMBER_ROOT_PASSWORD: ${QUARTET_MEMBER_ROOT_PASSWORD:-}
-    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-tmp:/tmp", "../..:/clone:ro", "../../..:/parent:ro", "${PWD:-../../..}:/application:ro"]
+    volumes: ["quartet-certs:/certs:ro", "../..:/clone:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-tmp:/tmp", "../../..:/parent:ro", "${PWD:-../../..}:/application:ro"]
     network_mode: none
     depends_on: {quartet-certs: {condition: service_completed_successfully}}
   quartet-check-members:
@@ -177,7 +195,8 @@ services:
     <<: *backend
     command: [gatewayd, "--client-listen=0.0.0.0:2379", "--console-listen=0.0.0.0:2378", "--advertise-client-urls=quartet:2379", --adapt-client-urls, "--consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480", "--nats=nats://quartet-nats:4222", --unsent-bytes=512MiB, --max-connection-age=2m, --tls-cert=/certs/gatewayd.crt, --tls-key=/certs/gatewayd.key, --tls-ca=/certs/ca.crt, --backup-status-file=/tmp/backup-status, *log-level]
     environment:
-      <<: *tls
+      <<: [*cache, *tls]
+      QUARTET_GATEWAYD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
       QUARTET_GATEWAYD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
       QUARTET_GATEWAYD_NAME_FROM_DNS: "true" # the container's name instead of its ID
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
@@ -185,40 +204,40 @@ services:
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp:ro"]
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
-    ports: ["127.0.0.1::2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1::2379"]
     networks: [quartet-daemons, quartet-bus, quartet-clients]
     depends_on: [quartet-consensusd-1, quartet-consensusd-2, quartet-consensusd-3, quartet-stored-1, quartet-stored-2, quartet-stored-3, quartet-leased-1, quartet-leased-2, quartet-leased-3]
     healthcheck: {<<: *ready, start_period: 2m}
   quartet-consensusd-1:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m1, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-1:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-consensus-1:/data"]
   quartet-stored-1:
     <<: *stored
     command: [stored, --name=stored-1, *engine, "--engine=${QUARTET_ENGINE_1:-}", "--member-consensus=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
-    volumes: ["quartet-store-1:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-store-1:/data"]
   quartet-leased-1:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-1:2480", "--store=quartet-stored-1:2481", "--seed=quartet-consensusd-1:2480,quartet-consensusd-2:2480,quartet-consensusd-3:2480"]
   quartet-consensusd-2:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m2, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-2:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-consensus-2:/data"]
   quartet-stored-2:
     <<: *stored
     command: [stored, --name=stored-2, *engine, "--engine=${QUARTET_ENGINE_2:-}", "--member-consensus=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
-    volumes: ["quartet-store-2:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-store-2:/data"]
   quartet-leased-2:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-2:2480", "--store=quartet-stored-2:2481", "--seed=quartet-consensusd-2:2480,quartet-consensusd-1:2480,quartet-consensusd-3:2480"]
   quartet-consensusd-3:
     <<: *consensusd
     command: [consensusd, --self-heal, --name=m3, *m1, *m2, *m3]
-    volumes: ["quartet-consensus-3:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-consensus-3:/data"]
   quartet-stored-3:
     <<: *stored
     command: [stored, --name=stored-3, *engine, "--engine=${QUARTET_ENGINE_3:-}", "--member-consensus=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
-    volumes: ["quartet-store-3:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-store-3:/data"]
   quartet-leased-3:
     <<: *leased
     command: [leased, "--consensus=quartet-consensusd-3:2480", "--store=quartet-stored-3:2481", "--seed=quartet-consensusd-3:2480,quartet-consensusd-1:2480,quartet-consensusd-2:2480"]
@@ -232,7 +251,7 @@ services:
     image: ${QUARTET_IMAGE:-quartet:latest}
     user: "65532:65532"
     build: {context: ../.., dockerfile: deploy/docker/Dockerfile, target: quartet, args: {GO_IMAGE: "${QUARTET_GO_IMAGE:-golang:1.26}"}, labels: {quartet.built-as: "${QUARTET_IMAGE:-quartet:latest}"}}
-    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=quartet-single,quartet-member-1,quartet-member-2,quartet-member-3", "--hosts=${QUARTET_HOSTS:-}"]
+    command: [certs, --dir=/certs, "--hosts=127.0.0.1,localhost,quartet,quartet-gatewayd,quartet-nats,quartet-consensusd-1,quartet-consensusd-2,quartet-consensusd-3,quartet-stored-1,quartet-stored-2,quartet-stored-3,quartet-leased-1,quartet-leased-2,quartet-leased-3", "--hosts=consensusd-4,consensusd-5,stored-4,stored-5,leased-4,leased-5", "--hosts=quartet-single,quartet-member-1,quartet-member-2,quartet-member-3", "--hosts=${QUARTET_HOSTS:-}"]
     volumes: ["quartet-certs:/certs"]
     read_only: true
     network_mode: none
@@ -240,28 +259,28 @@ services:
   quartet-member-1:
     <<: *member
     command: [member, --self-heal, --name=m1, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
-    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-1.peers.internal]}}
-    volumes: ["quartet-member-1:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-member-1:/data"]
   quartet-member-2:
     <<: *member
     command: [member, --self-heal, --name=m2, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
-    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-2.peers.internal]}}
-    volumes: ["quartet-member-2:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-member-2:/data"]
   quartet-member-3:
     <<: *member
     command: [member, --self-heal, --name=m3, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
-    ports: ["127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379", "127.0.0.1::2378"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-3.peers.internal]}}
-    volumes: ["quartet-member-3:/data", "quartet-certs:/certs:ro"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-member-3:/data"]
   quartet-single:
     <<: *daemon
     profiles: [quartet-single]
     entrypoint: [/quartet, compose-member]
     command: [member, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
-    ports: ["127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379", "127.0.0.1::2378"]
-    volumes: ["quartet-single:/data", "quartet-certs:/certs:ro"]
+    ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-single:/data"]
     networks: [quartet-clients]
     working_dir: /data
     depends_on: {quartet-check-members: {condition: service_completed_successfully}}
@@ -275,7 +294,7 @@ services:
     environment:
       <<: [*client, *bucket]
       QUARTET_ENDPOINTS: quartet-gatewayd:2379
-    volumes: ["${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-certs:/certs:ro", "quartet-tmp:/tmp"]
+    volumes: ["quartet-certs:/certs:ro", "${QUARTET_BACKUP_DIR:-quartet-backups}:/data", "quartet-tmp:/tmp"]
     working_dir: /tmp
     networks: [quartet-clients]
     depends_on: {quartet-gatewayd: {condition: service_healthy}}

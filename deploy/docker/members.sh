@@ -24,21 +24,29 @@ is_login_refused() { [[ $1 == *'user name is empty'* || $1 == *'authentication f
 # require_login KIND... fails before any change if members must restart, but nobody could ask whether they are healthy.
 require_login() {
   local output
-  [[ $(changed_in '1 2 3' "$@") ]] || return 0
+  [[ $(changed_in "$numbers" "$@") ]] || return 0
   output=$(ask status) || ! is_login_refused "$output" || fail "$output" "$login_advice"
 }
 
 await_members() { await 'all members are healthy' ask member ok-to-stop --strict --wait=5s; }
 
-# changed_in DIGITS KIND... prints the changed services of some members.
-changed_in() { changed $(for n in $1; do printf "$prefix%s-$n " "${@:2}"; done); }
+# services_in NUMBERS KIND... prints the names of some members' services, and changed_in only the changed ones.
+services_in() { for n in $1; do printf "$prefix%s-$n " "${@:2}"; done; }
+changed_in() { changed $(services_in "$@"); }
+
+# would_restart_members succeeds if a plain "up" would replace a container of a running cluster's members.
+would_restart_members() {
+  local services
+  services=$(printf '%s|' ${split_runs:+"${backend[@]}"} ${compact_runs:+"${compact[@]}"})
+  [[ $(dry_run) =~ [-_](${services%|})[-_]1\ +Recreate ]]
+}
 
 # roll STEP... restarts the changed services of one member at a time. A step lists the kinds of services that restart together.
 roll() {
   local n step services
-  [[ $(changed_in '1 2 3' $*) ]] || return 0
+  [[ $(changed_in "$numbers" $*) ]] || return 0
   await 'the cluster reports its members' ask member restart-order --wait=5s
-  for n in $(sed -n 's/^m\([123]\)$/\1/p' <<<"$awaited") 1 2 3; do # a member that the order lacks must not be left out
+  for n in $(sed -n 's/^m\([0-9]*\)$/\1/p' <<<"$awaited") $numbers; do # a member that the order lacks must not be left out
     for step; do
       services=$(changed_in "$n" $step)
       [[ $services ]] || continue

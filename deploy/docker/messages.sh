@@ -19,8 +19,11 @@ announce() {
   fi
   [[ ! $upgrade ]] || return 0
   ! will_restart "$single" || echo 'Note: the single member must restart. Its clients pause until it is back.'
-  ! will_restart quartet || echo 'Note: the last step must replace the balancer. Requests in flight then fail, and clients pause briefly.'
+  ! will_restart quartet || echo 'Note: the last step must replace the balancer. Requests in flight then fail, and clients pause briefly.' \
+    'Leases of a few seconds can expire.'
 }
+
+interrupted() { fail '' 'Interrupted. The change may be incomplete. Repeat the command to finish it.'; }
 
 will_restart() { [[ $(running "$1") && $(changed "$1") ]]; }
 

@@ -1,5 +1,5 @@
 # Functions that examine and change the containers of a Compose project. apply.sh sources this file, and sets "program"
-# (Compose with its flags), "project", "prefix" and "config" (the output of "compose config").
+# (Compose with its flags), "project", "prefix", "no_deps" and "config" (the output of "compose config").
 
 : "${WAIT_SECONDS:=600}"
 # A wait that takes this long explains itself once.
@@ -16,8 +16,9 @@ quietly() {
   output=$("$@" 2>&1) || fail "$output"
 }
 
-# run_once ARGUMENT... runs a temporary container. The filter drops Compose's progress, and its report of the exit status.
-run_once() { compose run --rm -T "$@" 2>&1 | sed -E '/^ *(Creating|Starting|Container|Network|Volume) /d; /^(ERROR: )?[0-9]+$/d'; }
+# run_once ARGUMENT... runs a temporary container. The filter drops Compose's progress, its report of the exit status, and
+# its advice to delete the containers of members that are about to leave.
+run_once() { compose run --rm -T "$@" 2>&1 | sed -E '/^ *(Creating|Starting|Container|Network|Volume) /d; /^(ERROR: )?[0-9]+$/d; /Found orphan/d'; }
 
 # service_config SERVICE prints the service's part of the configuration.
 service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
@@ -47,13 +48,18 @@ outdated() { list "$@" | awk '$4 { print $1 }'; }
 changed() { list "$@" | awk '$4 { print $2 }' | sort -ur; }
 stopped() { printf '%s\n' "$@" | grep -vxF "$(list "$@" | awk '$3 == "running" || $3 == "paused" { print $2 }')" || true; }
 
-# up VERB [SERVICE...] starts the services with their new settings, and notes their containers for await.
+# up VERB [SERVICE...] starts the services with their new settings, and notes their containers for await. It replaces no
+# container of another service.
 up() {
   (($# > 1)) || return 0
   echo "$*."
-  quietly compose up --detach --no-deps "${@:2}"
+  [[ $no_deps ]] || remove $(outdated "${@:2}")
+  quietly compose up --detach "${no_deps:---no-recreate}" "${@:2}"
   started=$(containers "${@:2}")
 }
+
+# dry_run prints what a plain "up" would do. Compose 1.29 has no such flag.
+dry_run() { compose ${compact_runs:+--profile="${prefix}compact"} --dry-run up --no-start 2>&1 || true; }
 
 # are_healthy ID... succeeds if the containers run, and pass Docker's health check.
 are_healthy() { [[ $(docker inspect --format '{{.State.Status}} {{.State.Health.Status}}' "$@" 2>&1 | sort -u) == 'running healthy' ]]; }

@@ -19,7 +19,8 @@ if go list -m &>/dev/null; then
   build=(deploy/docker/build.sh "$image" quartet)
 else
   echo 'Go is missing or cannot read go.work, so the build needs the base image of the Dockerfile.'
-  build=($compose build certs)
+  # On the containerd image store, an attestation gives each build a new image ID, for which every container would restart.
+  build=(env BUILDX_NO_DEFAULT_ATTESTATIONS=1 $compose build certs)
 fi
 
 # An image that was pulled or derived, for example with another engine, must not be replaced.

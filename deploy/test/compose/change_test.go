@@ -36,6 +36,7 @@ func TestChanges(t *testing.T) {
 		{"QUARTET_CHECK_IGNORE", "NOTHING", nil},
 		{"QUARTET_GATEWAYS", "3", nil},
 		{"QUARTET_CONSOLE_WRITES", "true", []string{"gatewayd"}},
+		{"QUARTET_GATEWAYD_CACHE_BYTES", "64MiB", []string{"gatewayd"}},
 		{"QUARTET_AUTO_COMPACTION_RETENTION", "1h", lessors},
 		{"QUARTET_ENGINE", "pebble", stores},
 		{"QUARTET_ENGINE_2", "badger", stores[1:2]},

@@ -334,6 +334,7 @@ func newComposed(t *testing.T) *composed {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
 		c.compose("--profile", "compact", "--profile", "single", "--profile", "backup", "down", "--volumes", "--remove-orphans", "--timeout", "5")
+		c.run("sh", "-c", `docker volume ls --quiet --filter="label=com.docker.compose.project=$0" | xargs -r docker volume rm`, c.name) // of removed members
 		c.docker("rmi", c.image)
 	})
 	return c

@@ -250,7 +250,10 @@ type view struct {
 	Findings []struct{ Severity, Kind, Detail string }
 }
 
-type member struct{ ID, Name, Role, Engine, Trouble string }
+type member struct {
+	ID, Name, Role, Engine, Trouble string
+	Lessor                          bool
+}
 
 func (v view) member(name string) member {
 	if i := slices.IndexFunc(v.Members, func(m member) bool { return m.Name == name }); i >= 0 {

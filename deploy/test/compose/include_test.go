@@ -14,7 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 )
 
-var update = flag.Bool("update", false, "write "+includeFile)
+var update = flag.Bool("update", false, "write the generated Compose files")
 
 const (
 	includeFile   = "deploy/docker/include.yml"
@@ -26,7 +26,6 @@ const (
 
 // TestIncludeFileIsCurrent generates the file that applications include.
 func TestIncludeFileIsCurrent(t *testing.T) {
-	testcache.Disable()
 	source, err := os.ReadFile("../../../docker-compose.yml")
 	if err != nil {
 		t.Fatal(err)
@@ -42,15 +41,25 @@ func TestIncludeFileIsCurrent(t *testing.T) {
 	encoder := yaml.NewEncoder(want)
 	encoder.SetIndent(2)
 	err = encoder.Encode(&document)
-	if err == nil && *update {
-		err = os.WriteFile("../../../"+includeFile, want.Bytes(), 0o644)
-	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := os.ReadFile("../../../" + includeFile)
-	if err != nil || !bytes.Equal(got, want.Bytes()) {
-		t.Errorf("%s is stale (%v); run go test ./deploy/test/compose -update", includeFile, err)
+	requireCurrent(t, includeFile, want.Bytes())
+}
+
+// requireCurrent compares a generated file with its expected content. With -update, it writes the file first.
+func requireCurrent(t *testing.T, path string, want []byte) {
+	t.Helper()
+	testcache.Disable()
+	if *update {
+		err := os.WriteFile("../../../"+path, want, 0o644)
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, err := os.ReadFile("../../../" + path)
+	if err != nil || !bytes.Equal(got, want) {
+		t.Errorf("%s is stale (%v); run go test ./deploy/test/compose -update", path, err)
 	}
 }
 

@@ -95,6 +95,8 @@ func (r *reader) section(heading string) {
 	case "Use your own engine", "Kill the leader", "Wipe a member":
 		r.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
 		r.enter(r.blocks(heading)...)
+	case "Grow to five members":
+		r.enter(r.blocks(heading)[0], "sed -i /COMPOSE_FILE/d .env; make compose")
 	case "Compact and back up":
 		r.enter(r.blocks(heading)[0])
 		r.putAndBackUp("/first")

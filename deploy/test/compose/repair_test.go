@@ -1,0 +1,76 @@
+package compose
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// TestRepairs pauses and disconnects containers. "make compose" must end these faults without a restart.
+func TestRepairs(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.run("make", "compose")
+	before := c.instances()
+	daemons := c.name + "_daemons"
+	c.compose("pause", "consensusd-1", "gatewayd")
+	c.docker("network", "disconnect", daemons, c.container("consensusd-2"))
+	c.docker("network", "disconnect", daemons, c.container("consensusd-3"))
+	c.docker("network", "connect", daemons, c.container("consensusd-3")) // without its name
+	c.docker("network", "disconnect", c.name+"_bus", c.container("stored-1"))
+	out := c.run("make", "compose")
+	if strings.Count(out, "Unpausing") != 2 || strings.Count(out, "Reconnecting") != 3 || !strings.Contains(out, "The cluster is healthy.") {
+		t.Errorf("the command printed:\n%s", out)
+	}
+	c.set("QUARTET_GATEWAYS", "0")
+	if out = c.run("sh", "-c", "! make compose"); !strings.Contains(out, "QUARTET_GATEWAYS") {
+		t.Errorf("without gateways, the command printed:\n%s", out)
+	}
+	if !maps.EqualFunc(before, c.instances(), slices.Equal) {
+		t.Error("a container has restarted")
+	}
+}
+
+// TestChangeAfterCtrlC interrupts a change as a terminal does. The same command must finish it.
+func TestChangeAfterCtrlC(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.run("make", "compose")
+	c.set("QUARTET_ENGINE", "pebble")
+	c.run("bash", "-mc", "make compose >out 2>&1 & until grep -q Restarting out; do sleep 0.1; done; kill -INT -- -$!; wait")
+	c.eventually("the command says how to finish", func() bool {
+		out, err := os.ReadFile(filepath.Join(c.root, "out"))
+		return err == nil && strings.Contains(string(out), "Repeat the command to finish")
+	})
+	c.run("make", "compose")
+	c.watch("three stores with Pebble", func(v view) bool {
+		return v.healthy() == 3 && !slices.ContainsFunc(v.Members, func(m member) bool { return m.Engine != "pebble" })
+	})
+}
+
+// TestChangeOfADependency changes a service of the user on which all members depend. Compose 2.26 would replace them with it.
+func TestChangeOfADependency(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	apply := func(port int) {
+		c.write(filepath.Join(c.root, "docker-compose.override.yml"), fmt.Sprintf(`services:
+  own: {image: %q, command: [nats, "--listen=127.0.0.1:%d"], depends_on: [certs]}
+  consensusd-1: &own {depends_on: {own: {condition: service_started}}}
+  consensusd-2: *own
+  consensusd-3: *own
+`, c.image, port))
+		t.Log(c.run("make", "compose"))
+	}
+	apply(4222)
+	before := c.instances()
+	apply(4223)
+	if !maps.EqualFunc(before, c.instances(), slices.Equal) {
+		t.Error("a container of the cluster has restarted")
+	}
+}

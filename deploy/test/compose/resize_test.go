@@ -1,0 +1,92 @@
+package compose
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// resizeValues values of 1 MB make a new member copy a store, instead of replaying the log.
+const resizeValues = 100
+
+// TestResize grows and shrinks a cluster with auth while clients write. Only the old members' consensusd may restart.
+func TestResize(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.set("QUARTET_ROOT_PASSWORD", "change-me")
+	c.run("make", "compose")
+	root := clientv3.Config{Endpoints: []string{c.addr(balancerPort)}, Username: "root", Password: "change-me", DialTimeout: writeWithin}
+	cl, err := clientv3.New(root)
+	c.must(err)
+	defer cl.Close()
+	for i := range resizeValues {
+		_, err = cl.Put(c.ctx, fmt.Sprint("large/", i), strings.Repeat("x", 1_000_000))
+		c.must(err)
+	}
+	before := c.instances()
+	finish := c.startClients(root)
+	c.resize(5)
+	c.resize(3)
+	c.resize(5)
+	// The members that leave are down, so they do not learn of their removal.
+	c.compose("kill", "consensusd-4", "consensusd-5")
+	c.resize(3)
+	c.resize(5)
+	finish()
+	for service, instances := range c.instances() {
+		if !strings.HasPrefix(service, "consensusd") && !slices.Equal(instances, before[service]) {
+			t.Errorf("%s has restarted", service)
+		}
+	}
+
+	c.compose("kill", "consensusd-1", "consensusd-2", "stored-1", "stored-2", "stored-3")
+	c.put(cl, "the new members complete the quorum, and have the only stores")
+}
+
+// TestResizeAfterAStop covers the sizes that a running cluster does not pass through.
+func TestResizeAfterAStop(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.resize(5)
+	cl := c.client(c.addr(balancerPort))
+	c.put(cl, "saved")
+	c.run("etcdctl", "snapshot", "save", "backup.db")
+	c.put(cl, "not saved")
+	c.run("sh", "-ec", strings.ReplaceAll(c.blocks("Restore")[1], "docker compose", strings.Join(c.program, " ")))
+	c.resize(5)
+	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "saved\n" {
+		t.Errorf("the restored cluster has %q", got)
+	}
+
+	c.run("bin/quartet", "member", "remove", "m4", "--endpoints", c.addr(balancerPort))
+	c.resize(5)
+
+	c.compose("down")
+	c.resize(3)
+}
+
+// resize edits .env as the guide says, and runs "make compose". The cluster must then have that many members and no finding.
+func (c *composed) resize(members int) {
+	c.t.Helper()
+	c.run("sh", "-c", "touch .env; sed -i /COMPOSE_FILE/d .env")
+	if members == 5 {
+		edit, _, _ := strings.Cut(c.blocks("Grow to five members")[0], "\n")
+		c.run("sh", "-c", edit)
+	}
+	c.t.Log(c.run("make", "compose"))
+	verdict, _, _ := strings.Cut(c.docker("exec", c.container("quartet"), "quartet", "status"), "\n")
+	if verdict != fmt.Sprintf("Healthy: %d members, 1 gateway", members) {
+		c.t.Fatalf("want %d members, got %s", members, verdict)
+	}
+	for _, service := range []string{"consensusd-4", "stored-4", "leased-5"} {
+		if exists := len(c.containers(service)) > 0; exists != (members == 5) {
+			c.t.Errorf("with %d members, %s has a container: %v", members, service, exists)
+		}
+	}
+	c.docker("volume", "inspect", c.name+"_consensus-4", c.name+"_store-5")
+}
