@@ -95,7 +95,7 @@ func shows(output, sample string) bool {
 	lines := strings.Split(output, "\n")
 	for line := range strings.Lines(sample) {
 		words := strings.Fields(regexp.QuoteMeta(line))
-		pattern := regexp.MustCompile("^" + strings.ReplaceAll(strings.Join(words, " +"), "…", ".*") + `\s*$`)
+		pattern := regexp.MustCompile("^ *" + strings.ReplaceAll(strings.Join(words, " +"), "…", ".*") + `\s*$`)
 		i := slices.IndexFunc(lines, pattern.MatchString)
 		if i < 0 {
 			return false

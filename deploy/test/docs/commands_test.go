@@ -57,8 +57,8 @@ func TestEveryBlockIsWalked(t *testing.T) {
 		quote(t, readText(t, path), blocks)
 	}
 	for _, b := range blocks {
-		// deploy/kubernetes/scenarios runs the page on kubeadm, and deploy/test/compose runs the tutorial.
-		if !b.walked && b.page != "kubeadm" && b.page != "tutorial" && !notWalked.MatchString(b.text) {
+		// deploy/kubernetes/scenarios runs the page on kubeadm, and deploy/test/compose runs the tutorial and the experiments.
+		if !b.walked && b.page != "kubeadm" && b.page != "tutorial" && b.page != "experiments" && !notWalked.MatchString(b.text) {
 			t.Errorf("%s: no script in testdata/walks runs\n%s", b.page, b.text)
 		}
 	}

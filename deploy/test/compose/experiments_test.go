@@ -1,0 +1,78 @@
+package compose
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+var (
+	// varying matches what differs between runs: a release, an ID or another number. The group keeps the verdict's numbers.
+	varying    = regexp.MustCompile(`(Healthy: .*)|\d+\.\d+\.\d+\S*|\b[0-9a-f]{15,16}\b|\d[\d.]*`)
+	termLine   = regexp.MustCompile(`(?m)^cluster \w+, term (\d+)`)
+	leaderLine = regexp.MustCompile(`(?m)^(m\d) .* leader `)
+	ttlLeft    = regexp.MustCompile(`remaining\((-?\d+)s\)`)
+)
+
+// TestExperiments types the experiments into one shell, and waits for each output that the page shows. It ignores the
+// numbers, except for those that show what has happened.
+func TestExperiments(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.run("deploy/docker/build.sh", c.image) // the clean-up expects this image
+	names := c.renameProject("quartet-lab", "quartet:lab")
+	term := c.openTerminal()
+	for _, section := range headingMark.Split(c.read("docs/experiments.md"), -1)[1:] {
+		heading, _, _ := strings.Cut(section, "\n")
+		if heading == "Lease checkpoints" {
+			c.watch("the primary lessor on the leader's member", func(v view) bool {
+				return slices.ContainsFunc(v.Members, func(m member) bool { return m.Lessor && m.Role == "leader" })
+			})
+		}
+		first := len(term.screen())
+		began := first // where the output of the last block begins
+		for _, step := range tutorialStep.FindAllStringSubmatch(section, -1) {
+			if step[1] == "sh" {
+				began = len(term.screen())
+				term.enter(names.Replace(strings.ReplaceAll(step[2], "127.0.0.1:2379", c.addr(balancerPort))))
+				continue
+			}
+			sample := varying.ReplaceAllStringFunc(gatewayRow.ReplaceAllString(step[2], ""), func(text string) string {
+				if strings.HasPrefix(text, "Healthy") {
+					return text
+				}
+				return "…"
+			})
+			c.eventually("the step prints\n"+sample, func() bool { return shows(term.screen()[began:], sample) })
+		}
+		c.checkExperiment(heading, term.screen()[first:])
+	}
+	if strings.Contains(c.docker("volume", "ls"), c.name+"quartet-lab") {
+		t.Error("the last step has left a volume")
+	}
+}
+
+// checkExperiment checks the claims of a section that depend on the numbers in its output.
+func (c *composed) checkExperiment(heading, output string) {
+	switch heading {
+	case "Pre-vote":
+		for _, line := range []*regexp.Regexp{termLine, leaderLine} {
+			seen := line.FindAllStringSubmatch(output, -1)
+			if seen[0][1] != seen[len(seen)-1][1] {
+				c.t.Errorf("the follower's return has changed %q to %q", seen[0][0], seen[len(seen)-1][0])
+			}
+		}
+	case "Lease checkpoints":
+		// The page kills the lessor at 580 s. A checkpoint is at most 5 s old.
+		left, err := strconv.Atoi(ttlLeft.FindAllStringSubmatch(output, -1)[1][1])
+		if err != nil || left > 590 || left <= 0 {
+			c.t.Errorf("after the failover, the lease has %d s left (%v)", left, err)
+		}
+	case "Gateways":
+		c.requireSharedReads(output)
+	}
+}
