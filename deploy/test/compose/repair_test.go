@@ -43,7 +43,8 @@ func TestChangeAfterCtrlC(t *testing.T) {
 	c := newClone(t)
 	c.run("make", "compose")
 	c.set("QUARTET_ENGINE", "pebble")
-	c.run("bash", "-mc", "make compose >out 2>&1 & until grep -q Restarting out; do sleep 0.1; done; kill -INT -- -$!; wait")
+	// A test that runs in the background would pass on an ignored SIGINT.
+	c.run("env", "--default-signal=INT", "bash", "-mc", "make compose >out 2>&1 & until grep -q Restarting out; do sleep 0.1; done; kill -INT -- -$!; wait")
 	c.eventually("the command says how to finish", func() bool {
 		out, err := os.ReadFile(filepath.Join(c.root, "out"))
 		return err == nil && strings.Contains(string(out), "Repeat the command to finish")
