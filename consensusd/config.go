@@ -45,7 +45,7 @@ type Config struct {
 	// such members. Members is then the list of peers to ask, and Join forbids forming a new cluster.
 	SelfHeal bool
 	// RejoinToken lets a removed member with SelfHeal join again, if it had another token as a member and
-	// Members lists a peer. If RejoinToken is empty, a removed member stays out.
+	// Members lists a peer. If RejoinToken is empty, a removed member stays out. It has no flag.
 	RejoinToken string
 	// AllListed promises that the cluster never has other members than Members. With SelfHeal, a new cluster
 	// then forms without waiting for such members to connect.
@@ -144,7 +144,6 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.Var((*memberFlag)(&c.Members), "member", "a member of the cluster, as name=NAME,peer=URL[,peer=URL...][,consensus=ADDR][,store=ADDR][,lease=ADDR]; repeat the flag for each member")
 	fs.BoolVar(&c.Join, "join", c.Join, "join the running cluster of the other --member entries; the member must have been added to it first; with --self-heal, never form a new cluster")
 	fs.BoolVar(&c.SelfHeal, "self-heal", c.SelfHeal, "join the cluster of the --member entries automatically if the Raft log is missing or unusable; set it on all members")
-	fs.StringVar(&c.RejoinToken, "rejoin-token", c.RejoinToken, "with --self-heal, a removed member joins again if this text differs from the one that it had as a member; empty means never")
 	fs.IntVar(&c.RepairsPerDay, "repairs-per-day", c.RepairsPerDay, "with --self-heal, how often this member may replace itself within 24 hours; 0 means never")
 	fs.IntVar(&c.LearnersMax, "max-learners", c.LearnersMax, "maximum number of learners, not counting new voters that are still catching up; 0 allows none")
 	fs.BoolVar(&c.PromoteLearners, "promote-learners", c.PromoteLearners, "promote learners to voters automatically once they have caught up; set it on all members")

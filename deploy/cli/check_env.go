@@ -96,8 +96,8 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	for _, line := range composeChecks {
 		refusal := checkCommandLine(line)
 		err = errors.Join(err, refusal)
-		if refusal != nil && strings.HasPrefix(line, "gatewayd") {
-			break // the last line reads QUARTET_GATEWAYD_* too, and would blame its own variables
+		if refusal != nil && !strings.HasPrefix(line, "leased") {
+			break // the later lines read the election timeout or QUARTET_GATEWAYD_* too, and would repeat or misplace the blame
 		}
 	}
 	bind := strings.Trim(os.Getenv("QUARTET_BIND"), "[]")

@@ -27,7 +27,6 @@ func composeMemberCommand() *cobra.Command {
 
 // adaptComposeMember gives the gateways' TLS variables etcd's names, and rewrites args. With a certificate, the client URLs
 // use https. The alias of the peer listener becomes its IP address, so the port is open on only that network.
-// The rejoin token may refer to $HOSTNAME, which is new in each container.
 func adaptComposeMember(args []string) error {
 	const metricsVariable = "ETCD_LISTEN_METRICS_URLS"
 	for name, value := range settings.Variables(os.Environ(), "QUARTET_GATEWAYD_") {
@@ -41,8 +40,6 @@ func adaptComposeMember(args []string) error {
 		}
 		switch before, host, _ := strings.Cut(arg, "http://"); {
 		case arg == flag:
-		case flag == "--rejoin-token":
-			args[i] = strings.ReplaceAll(arg, "$HOSTNAME", os.Getenv("HOSTNAME"))
 		case strings.HasSuffix(flag, "-client-urls") && isOn("QUARTET_GATEWAYD_CERT_FILE"):
 			args[i] = strings.ReplaceAll(arg, "http://", "https://")
 		case strings.HasSuffix(flag, "-listen-metrics-urls"):

@@ -23,6 +23,7 @@ update_compact() {
 # the key that signs tokens. Members leave before the others restart, because a restart waits for all voters.
 update_split() {
   select_split
+  prepare_new_members
   up Starting $(stopped "${backend[@]}" quartet)
   require_login stored leased consensusd
   update_gateways

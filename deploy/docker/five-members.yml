@@ -72,8 +72,7 @@ services:
 
   consensusd-4:
     <<: *consensusd
-    entrypoint: [/quartet, compose-member]
-    command: [consensusd, --self-heal, "--rejoin-token=$$HOSTNAME", --name=m4, *m1, *m2, *m3, *m4, *m5]
+    command: [consensusd, --self-heal, --name=m4, *m1, *m2, *m3, *m4, *m5]
     volumes: ["certs:/certs:ro", "consensus-4:/data"]
   stored-4:
     <<: *stored
@@ -85,8 +84,7 @@ services:
 
   consensusd-5:
     <<: *consensusd
-    entrypoint: [/quartet, compose-member]
-    command: [consensusd, --self-heal, "--rejoin-token=$$HOSTNAME", --name=m5, *m1, *m2, *m3, *m4, *m5]
+    command: [consensusd, --self-heal, --name=m5, *m1, *m2, *m3, *m4, *m5]
     volumes: ["certs:/certs:ro", "consensus-5:/data"]
   stored-5:
     <<: *stored

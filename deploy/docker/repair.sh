@@ -10,10 +10,11 @@ repair() {
       echo "Unpausing $service."
       quietly docker unpause "$id"
     fi
-    [[ $id && $state != created && ! $outdated ]] || continue # an outdated container is replaced anyway
+    [[ $id && $state != created ]] || continue
     attached=$(docker inspect --format '{{range $name, $n := .NetworkSettings.Networks}}<{{$name}}>{{range $n.Aliases}}<{{$name}} {{.}}>{{end}}{{end}}' "$id")
     while read -r key network; do
       [[ $attached != *"<$network $service>"* && $(service_config "$service") == *$'\n'"      $key:"* ]] || continue
+      [[ ! $outdated || $key != "${prefix}peers" ]] || continue # members up to 0.6.0 lack this network, and must not restart together
       echo "Reconnecting $service to the network $key."
       [[ $attached != *"<$network>"* ]] || quietly docker network disconnect "$network" "$id"
       if [[ $key == "${prefix}peers" ]]; then # a compact member listens only on its previous address in this network

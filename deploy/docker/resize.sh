@@ -1,6 +1,16 @@
-# The step of apply.sh that gives the default cluster the members of the project's files. It deletes no volume.
+# The steps of apply.sh that give the default cluster the members of the project's files. They delete no data.
 
-# resize removes the members whose services are gone, and then their containers. It waits until the other members vote.
+# prepare_new_members empties the members that are about to join. Their volumes may have the log of a former member, or of
+# a deleted cluster with the same ID, for which the running members would stop. Without a list, it changes nothing.
+prepare_new_members() {
+  local listed n
+  [[ $(added_numbers) ]] && listed=$(ask member list) || return 0
+  for n in $(added_numbers); do
+    [[ $listed == *" m$n "* || $listed == *"//${prefix}consensusd-$n:"* ]] || set_aside "$n"
+  done
+}
+
+# resize removes the members whose services are gone, and then their containers. It waits until the added members vote.
 resize() {
   local listed id n
   await 'the cluster lists its members' list_members
@@ -12,16 +22,29 @@ resize() {
     echo "Removing m$n from the cluster. Its volumes stay."
     await "m$n has left" has_left "$id"
   done <<<"$(sed -nE "s|^([0-9a-f]+) .* https://${prefix}consensusd-([0-9]+):2480( .*)?\$|\1 \2|p" <<<"$listed")"
-  remove $(surplus_containers)
-  for n in $numbers; do
-    ! votes "$n" "$listed" || continue
+  for n in $(volumes | sed -nE "s/^${prefix}consensus-([0-9]+) .*/\1/p"); do
+    [[ $(service_config "${prefix}consensusd-$n") ]] || set_aside "$n"
+  done
+  for n in $(added_numbers); do
+    [[ ! $listed =~ \ m$n\ +voter ]] || continue
     echo "Waiting until m$n has caught up, and votes."
-    # A removed member returns only in a new container.
-    if [[ $(list "${prefix}consensusd-$n") != *' running'* ]]; then
-      remove $(containers "${prefix}consensusd-$n")
-      up Starting "${prefix}consensusd-$n"
-    fi
     await "m$n votes" votes "$n"
+  done
+}
+
+# added_numbers prints the numbers of the members that a second file has added to the first three.
+added_numbers() { sed 1,3d <<<"$numbers"; }
+
+# volumes prints the key and the name of each volume of the project.
+volumes() { docker volume ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.volume"}} {{.Name}}'; }
+
+# set_aside NUMBER removes the containers of a member that is not in the cluster, and moves its data to a subdirectory.
+set_aside() {
+  local volume
+  remove $(containers $(services_in "$1" consensusd stored leased))
+  for volume in $(volumes | sed -nE "s/^$prefix(consensus|store)-$1 //p"); do
+    quietly docker run --rm --network=none --cap-drop=ALL --user=65532:65532 --volume="$volume:/data" \
+      --entrypoint=/quartet "$new_image" compose-set-aside /data
   done
 }
 
@@ -31,19 +54,15 @@ list_members() {
   echo "$output"
 }
 
-# votes NUMBER [LIST] succeeds if the member is a voter that has started.
-votes() { [[ ${2-$(ask member list)} =~ \ voter\ +https://${prefix}consensusd-$1: ]]; }
+# votes NUMBER succeeds if the member is a voter. Otherwise it prints the end of the member's log.
+votes() {
+  [[ ! $(ask member list) =~ \ m$1\ +voter ]] || return 0
+  docker logs --tail 3 $(containers "${prefix}consensusd-$1") 2>&1
+  return 1
+}
 
 # has_left ID removes a member. The removal may have succeeded although its response was lost.
 has_left() {
   local output
   output=$(ask member remove "$1") || [[ $output == *"member $1 not found"* ]] || { echo "$output"; return 1; }
-}
-
-# surplus_containers prints the IDs of the members' containers whose services are not in the project's files.
-surplus_containers() {
-  local service
-  for service in $(docker ps --all --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.service"}}'); do
-    [[ ! $service =~ ^$prefix(consensusd|stored|leased)-[0-9]+$ || $(service_config "$service") ]] || containers "$service"
-  done
 }

@@ -17,7 +17,7 @@ const (
 	adviceOnNoLog   = lostLogText + "rename the file " + MarkerFile + " to " + MarkerFile + ".old, start the member once, and then run quartet log repair"
 	adviceOnRemoval = "this member was removed from the cluster and cannot rejoin with this data directory; " +
 		"to use the machine again, add it as a new member (quartet member add) and give it a new --data-dir, " +
-		"or start it with --self-heal and a new --rejoin-token"
+		"or start it with --self-heal and a new --rejoin-token (only quartet member has that flag)"
 )
 
 // ErrForceLost refuses a forced recovery on a log with which the member could not start.

@@ -15,9 +15,6 @@ const (
 `
 	// listingConsensusd gives a member of docker-compose.yml the complete list, which self-healing needs.
 	listingConsensusd = "  consensusd-%[1]d: {command: [consensusd, --self-heal, --name=m%[1]d, *m1, *m2, *m3, *m4, *m5]}\n"
-	// joiningConsensusd has a rejoin token, which lets a removed member return in a new container.
-	joiningConsensusd = `    entrypoint: [/quartet, compose-member]
-    command: [consensusd, --self-heal, "--rejoin-token=$$HOSTNAME", --name=m%[1]d, *m1, *m2, *m3, *m4, *m5]`
 )
 
 // TestFiveMembersFileIsCurrent generates the members 4 and 5 from the member 3. The file repeats the anchors, because
@@ -43,7 +40,7 @@ func TestFiveMembersFileIsCurrent(t *testing.T) {
 		flags += rename.Replace(find(`^.* &m3 .*\n`))
 		member := rename.Replace(find(`^  consensusd-3:\n(.+\n)*\n`))
 		member = strings.ReplaceAll(member, "consensusd-2:2480", "consensusd-2:2480,consensusd-3:2480")
-		services += regexp.MustCompile(`.*\[consensusd, .*`).ReplaceAllLiteralString(member, fmt.Sprintf(joiningConsensusd, n))
+		services += strings.Replace(member, fmt.Sprintf("*m%d]", n), "*m3, *m4, *m5]", 1)
 		restore += fmt.Sprintf(",\n      --store-dir=/restore/store-%[1]d, --consensus-dir=/restore/consensus-%[1]d", n)
 		mounts += fmt.Sprintf("      - store-%[1]d:/restore/store-%[1]d\n      - consensus-%[1]d:/restore/consensus-%[1]d\n", n)
 	}

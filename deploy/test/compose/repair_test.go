@@ -1,12 +1,14 @@
 package compose
 
 import (
+	"bufio"
 	"fmt"
 	"maps"
-	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
@@ -43,16 +45,37 @@ func TestChangeAfterCtrlC(t *testing.T) {
 	c := newClone(t)
 	c.run("make", "compose")
 	c.set("QUARTET_ENGINE", "pebble")
-	// A test that runs in the background would pass on an ignored SIGINT.
-	c.run("env", "--default-signal=INT", "bash", "-mc", "make compose >out 2>&1 & until grep -q Restarting out; do sleep 0.1; done; kill -INT -- -$!; wait")
-	c.eventually("the command says how to finish", func() bool {
-		out, err := os.ReadFile(filepath.Join(c.root, "out"))
-		return err == nil && strings.Contains(string(out), "Repeat the command to finish")
-	})
+	if out := c.interruptAt("Restarting"); !strings.Contains(out, "Repeat the command to finish") {
+		t.Errorf("the command printed:\n%s", out)
+	}
 	c.run("make", "compose")
 	c.watch("three stores with Pebble", func(v view) bool {
 		return v.healthy() == 3 && !slices.ContainsFunc(v.Members, func(m member) bool { return m.Engine != "pebble" })
 	})
+}
+
+// interruptAt runs "make compose", and sends SIGINT to all its processes once it has printed a text. It returns the output.
+func (c *composed) interruptAt(text string) string {
+	c.t.Helper()
+	// A test that runs in the background would pass on an ignored SIGINT.
+	cmd := exec.CommandContext(c.ctx, "env", "--default-signal=INT", "sh", "-c", "exec make compose 2>&1")
+	cmd.Dir = c.root
+	cmd.Env = c.env
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	pipe, err := cmd.StdoutPipe()
+	c.must(err)
+	c.must(cmd.Start())
+	var out strings.Builder
+	for lines := bufio.NewScanner(pipe); lines.Scan(); {
+		if strings.Contains(lines.Text(), text) && !strings.Contains(out.String(), text) {
+			c.must(syscall.Kill(-cmd.Process.Pid, syscall.SIGINT))
+		}
+		fmt.Fprintln(&out, lines.Text())
+	}
+	if cmd.Wait() == nil {
+		c.t.Fatalf("the command has finished:\n%s", &out)
+	}
+	return out.String()
 }
 
 // TestChangeOfADependency changes a service of the user on which all members depend. Compose 2.26 would replace them with it.

@@ -2,6 +2,7 @@ package compose
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -32,6 +33,7 @@ func TestResize(t *testing.T) {
 	finish := c.startClients(root)
 	c.resize(5)
 	c.resize(3)
+	c.docker("volume", "inspect", c.name+"_consensus-4", c.name+"_store-5")
 	c.resize(5)
 	// The members that leave are down, so they do not learn of their removal.
 	c.compose("kill", "consensusd-4", "consensusd-5")
@@ -63,21 +65,51 @@ func TestResizeAfterAStop(t *testing.T) {
 		t.Errorf("the restored cluster has %q", got)
 	}
 
-	c.run("bin/quartet", "member", "remove", "m4", "--endpoints", c.addr(balancerPort))
-	c.resize(5)
-
 	c.compose("down")
 	c.resize(3)
 }
 
-// resize edits .env as the guide says, and runs "make compose". The cluster must then have that many members and no finding.
-func (c *composed) resize(members int) {
-	c.t.Helper()
+// TestResizeBesideFaults resizes with a member that is cut off, after an interrupted shrink, and with foreign volumes.
+func TestResizeBesideFaults(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.resize(3)
+	c.resize(5)
+	c.docker("network", "disconnect", c.name+"_daemons", c.container("consensusd-1"))
+	c.resize(3)
+	c.resize(5)
+	c.run("bin/quartet", "member", "remove", "m4", "--endpoints", c.addr(balancerPort)) // as an interrupted shrink does
+	c.resize(5)
+
+	// The volumes of m4 and m5 outlive their cluster. The next cluster has the same ID, and would take them for its lost past.
+	c.selectMembers(3)
+	c.compose("down", "--volumes", "--remove-orphans")
+	c.compose("up", "--detach")
+	cl := c.client(c.addr(balancerPort))
+	c.put(cl, "second cluster")
+	c.resize(5)
+	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "second cluster\n" {
+		t.Errorf("the grown cluster has %q", got)
+	}
+	files := c.run("sh", "-c", `docker cp "$0":/data - | tar -t`, c.container("consensusd-4"))
+	if copies := regexp.MustCompile(`(?m)^data/restore.replaced-[^/]+/$`).FindAllString(files, -1); len(copies) != 3 {
+		t.Errorf("m4 has left its cluster three times, but its volume has:\n%s", files)
+	}
+}
+
+// selectMembers edits .env as the guide says.
+func (c *composed) selectMembers(members int) {
 	c.run("sh", "-c", "touch .env; sed -i /COMPOSE_FILE/d .env")
 	if members == 5 {
 		edit, _, _ := strings.Cut(c.blocks("Grow to five members")[0], "\n")
 		c.run("sh", "-c", edit)
 	}
+}
+
+// resize selects a number of members, and runs "make compose". The cluster must then have that many, and no finding.
+func (c *composed) resize(members int) {
+	c.t.Helper()
+	c.selectMembers(members)
 	c.t.Log(c.run("make", "compose"))
 	verdict, _, _ := strings.Cut(c.docker("exec", c.container("quartet"), "quartet", "status"), "\n")
 	if verdict != fmt.Sprintf("Healthy: %d members, 1 gateway", members) {
@@ -88,5 +120,4 @@ func (c *composed) resize(members int) {
 			c.t.Errorf("with %d members, %s has a container: %v", members, service, exists)
 		}
 	}
-	c.docker("volume", "inspect", c.name+"_consensus-4", c.name+"_store-5")
 }
