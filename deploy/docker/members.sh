@@ -46,7 +46,8 @@ roll() {
   local n step services
   [[ $(changed_in "$numbers" $*) ]] || return 0
   await 'the cluster reports its members' ask member restart-order --wait=5s
-  for n in $(sed -n 's/^m\([0-9]*\)$/\1/p' <<<"$awaited") $numbers; do # a member that the order lacks must not be left out
+  # The order may name a member that is not in the project's files, and may lack one that is.
+  for n in $(sed -n 's/^m//p' <<<"$awaited" | grep -xF "$numbers") $numbers; do
     for step; do
       services=$(changed_in "$n" $step)
       [[ $services ]] || continue

@@ -6,7 +6,7 @@ prepare_new_members() {
   local listed n
   [[ $(added_numbers) ]] && listed=$(ask member list) || return 0
   for n in $(added_numbers); do
-    [[ $listed == *" m$n "* || $listed == *"//${prefix}consensusd-$n:"* ]] || set_aside "$n"
+    is_member "$n" "$listed" || set_aside "$n"
   done
 }
 
@@ -21,9 +21,10 @@ resize() {
     await "m$n may leave" ask member ok-to-stop --wait=5s "$id"
     echo "Removing m$n from the cluster. Its volumes stay."
     await "m$n has left" has_left "$id"
+    listed=$(sed "/^$id /d" <<<"$listed")
   done <<<"$(sed -nE "s|^([0-9a-f]+) .* https://${prefix}consensusd-([0-9]+):2480( .*)?\$|\1 \2|p" <<<"$listed")"
   for n in $(volumes | sed -nE "s/^${prefix}consensus-([0-9]+) .*/\1/p"); do
-    [[ $(service_config "${prefix}consensusd-$n") ]] || set_aside "$n"
+    [[ $(service_config "${prefix}consensusd-$n") ]] || is_member "$n" "$listed" || set_aside "$n"
   done
   for n in $(added_numbers); do
     [[ ! $listed =~ \ m$n\ +voter ]] || continue
@@ -31,6 +32,9 @@ resize() {
     await "m$n votes" votes "$n"
   done
 }
+
+# is_member NUMBER LIST succeeds if the output of "member list" has the member's name or its host.
+is_member() { [[ $2 == *" m$1 "* || $2 == *"//${prefix}consensusd-$1:"* ]]; }
 
 # added_numbers prints the numbers of the members that a second file has added to the first three.
 added_numbers() { sed 1,3d <<<"$numbers"; }

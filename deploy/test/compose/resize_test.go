@@ -97,6 +97,26 @@ func TestResizeBesideFaults(t *testing.T) {
 	}
 }
 
+// TestShrinkKeepsMemberAtAnotherURL changes the peer URL of m5. The member must keep its containers and its data.
+func TestShrinkKeepsMemberAtAnotherURL(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.resize(5)
+	list := c.run("etcdctl", "member", "list")
+	id := regexp.MustCompile(`(?m)^(\w+), started, m5,`).FindStringSubmatch(list)[1]
+	c.run("etcdctl", "member", "update", id, "--peer-urls=https://consensusd-5.:2480")
+	daemon := c.container("consensusd-5")
+	c.selectMembers(3)
+	c.env = append(c.env, "WAIT_SECONDS=120")
+	c.t.Log(c.run("make", "compose"))
+	if status := c.docker("exec", c.container("quartet"), "quartet", "status"); !strings.HasPrefix(status, "Healthy: 4 members") {
+		t.Errorf("want m1 to m3 and m5, got:\n%s", status)
+	}
+	if files := c.run("sh", "-c", `docker cp "$0":/data - | tar -t`, daemon); strings.Contains(files, "restore.replaced-") {
+		t.Errorf("the volume of m5 has:\n%s", files)
+	}
+}
+
 // selectMembers edits .env as the guide says.
 func (c *composed) selectMembers(members int) {
 	c.run("sh", "-c", "touch .env; sed -i /COMPOSE_FILE/d .env")
