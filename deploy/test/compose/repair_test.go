@@ -39,6 +39,44 @@ func TestRepairs(t *testing.T) {
 	}
 }
 
+// TestRepairsCompact disconnects compact members from their peers. "make compose" may restart only a member that its
+// peers cannot find.
+func TestRepairsCompact(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	args := "ARGS=" + strings.Join(compactMembers, " ")
+	c.run("make", "compose", args)
+	peers := c.name + "_peers"
+	startedAt := func(member string) string {
+		return c.docker("inspect", "--format={{.State.StartedAt}}", c.container(member))
+	}
+	repair := func(want ...string) {
+		before := make(map[string]string)
+		for _, member := range compactMembers {
+			before[member] = startedAt(member)
+		}
+		if out := c.run("make", "compose", args); !strings.Contains(out, "The compact cluster is healthy.") {
+			t.Errorf("the command printed:\n%s", out)
+		}
+		for member, at := range before {
+			if restarted := startedAt(member) != at; restarted != slices.Contains(want, member) {
+				t.Errorf("want restarts of only %s, but %s has restarted: %v", want, member, restarted)
+			}
+		}
+	}
+
+	// The user has reconnected a member with the name that its peers look up.
+	c.docker("network", "disconnect", peers, c.container("member-1"))
+	c.docker("network", "connect", "--alias=member-1.peers.internal", peers, c.container("member-1"))
+	c.docker("restart", c.container("member-1"))
+	repair()
+
+	c.docker("network", "disconnect", peers, c.container("member-2"))
+	c.docker("network", "disconnect", peers, c.container("member-3"))
+	c.docker("network", "connect", peers, c.container("member-3")) // without its name
+	repair("member-2", "member-3")
+}
+
 // TestChangeAfterCtrlC interrupts a change as a terminal does. The same command must finish it.
 func TestChangeAfterCtrlC(t *testing.T) {
 	tier.Compose.Require(t)
