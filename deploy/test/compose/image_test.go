@@ -60,6 +60,9 @@ func TestDockerRun(t *testing.T) {
 	} {
 		test(name, func(c *composed) { c.etcdctl(c.startContainer("--network=none", command), "put", "a", "b") })
 	}
+	test("another user with a tmpfs", func(c *composed) {
+		c.etcdctl(c.startContainer("--network=none --read-only --user=1234 --tmpfs=/data:uid=1234", "etcd"), "put", "a", "b")
+	})
 	test("Testcontainers with WithNodes", func(c *composed) {
 		c.docker("network", "create", "--internal", c.name)
 		c.removeLater("network", "rm", c.name)
