@@ -159,9 +159,17 @@ func (c *Config) Validate() error {
 // validateEngines completes the settings for --compare-engines, and refuses unknown engines. It requires c.Targets.
 // If another program serves the clusters, that program checks the names when it starts.
 func (c *Config) validateEngines() error {
-	if slices.Equal(c.compared, []string{"all"}) {
-		c.compared = stored.DurableEngines()
+	var distinct []string
+	for _, name := range c.compared {
+		engines := []string{name}
+		if name == "all" {
+			engines = stored.DurableEngines()
+		}
+		for _, engine := range engines {
+			distinct = appendNew(distinct, engine)
+		}
 	}
+	c.compared = distinct
 	if len(c.compared) > 0 && len(c.Targets) == 0 {
 		c.Targets = []harness.Kind{harness.Compact}
 	}
@@ -170,7 +178,7 @@ func (c *Config) validateEngines() error {
 	}
 	known := append(stored.DurableEngines(), stored.EngineMemory)
 	mixed := strings.Fields(strings.ReplaceAll(c.Engine, ",", " "))
-	return errors.Join(oneOf("engine", known, mixed...), oneOf("compare-engines", known, c.compared...))
+	return errors.Join(oneOf("engine", known, mixed...), oneOf("compare-engines", append(known, "all"), c.compared...))
 }
 
 // clusters returns the options of every cluster to start. With --compare-engines, each target of Quartet has one cluster

@@ -85,3 +85,12 @@ func TestCompareEnginesStartsEtcdOnce(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestCompareEnginesMeasuresEachEngineOnce(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.compared = []string{"pebble", "all", "memory", "memory"}
+	must(t, cfg.Validate())
+	if want := []string{"pebble", "badger", "memory"}; !slices.Equal(cfg.compared, want) {
+		t.Errorf("got %q, want %q", cfg.compared, want)
+	}
+}
