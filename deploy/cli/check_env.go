@@ -104,6 +104,9 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	if bind != "" && !net.ParseIP(bind).IsLoopback() && !isOn("QUARTET_ROOT_PASSWORD") && !isOn("QUARTET_GATEWAYD_TRUSTED_CA_FILE") {
 		c.warn("QUARTET_BIND opens the cluster to other machines without auth; set QUARTET_ROOT_PASSWORD")
 	}
+	if strings.Contains(os.Getenv("QUARTET_GATEWAYD_CACHE_PREFIXES"), ", ") {
+		c.warn("QUARTET_GATEWAYD_CACHE_PREFIXES has a space after a comma, which becomes a part of the next prefix")
+	}
 	if err == nil {
 		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
 		err = expectBackup(c.statusFile, c.wantsBackup)
