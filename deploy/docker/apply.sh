@@ -20,15 +20,17 @@ update_compact() {
 }
 
 # update_split first starts what is down, which interrupts nothing. The gateways precede the members, which may replace
-# the key that signs tokens. Members leave before the others restart, because a restart waits for all voters.
+# the key that signs tokens, unless the gateways need the members' new election timeout. Members leave before the others
+# restart, because a restart waits for all voters.
 update_split() {
   select_split
   prepare_new_members
   up Starting $(stopped "${backend[@]}" quartet)
   require_login stored leased consensusd
-  update_gateways
+  lose_election_timeout || update_gateways
   resize
   roll 'stored leased' consensusd
+  update_gateways
   up Restarting $(changed "${prefix}nats")
   # The last "up" starts a stopped backup if its profile is active. An upgrade and include.yml have no such step.
   [[ ! $(active "$backup") ]] || up Restarting $(changed "$backup")
@@ -100,7 +102,7 @@ fi
 
 trap interrupted INT
 announce
-repair quartet "$gateway" "${backend[@]}" "${compact[@]}" "$single" "$backup"
+repair quartet "$gateway" "${backend[@]}" "${compact[@]}" "$single" "$backup" "$prefix"{ready,prometheus,grafana}
 # Some versions of Compose 2 replace all services that depend on a replaced one, so the last "up" must find the checks current.
 for service in "$prefix"check{,-members}; do quietly up Updating $(changed "$service"); done
 [[ ! $compact_runs ]] || update_compact
@@ -125,8 +127,10 @@ if [[ $split_runs$compact_runs && $* != *-recreate* ]] && would_restart_members;
   echo 'Note: Compose would now restart members together. This command prevents that, so other services may keep their old settings.'
   set -- --no-recreate "$@"
 fi
-output=$(compose up --detach "$@" 2>&1) ||
+if ! output=$(compose up --detach "$@" 2>&1); then
+  [[ $(volumes) != *consensus-4* ]] || output+=$'\n\n'$(select_split && explain)
   fail "$output" "The start failed. If no reason is shown above, run: ${program[*]} logs ${prefix}check-members ${prefix}probe"
+fi
 
 select_members "$single"
 finish 'The single member'

@@ -10,6 +10,14 @@ update_gateways() {
   fi
 }
 
+# lose_election_timeout succeeds if the gateways are about to lose their own election timeout. A new gateway then takes that
+# of the members, once, so it must start after them.
+lose_election_timeout() {
+  local id
+  id=$(running "$gateway" | tail -1)
+  [[ $id && $(environment_of "$id") =~ _ELECTION_TIMEOUT=[0-9] && ! $(service_config "$gateway") =~ _ELECTION_TIMEOUT:\ .?[0-9] ]]
+}
+
 # scale_gateways removes surplus gateways that do not serve before Compose chooses any, because Compose goes by their numbers.
 scale_gateways() {
   local id

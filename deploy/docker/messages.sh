@@ -36,9 +36,13 @@ give_up() {
 
 # explain prints the reason for a wait, the cluster's status, and the last log lines of each container that is in trouble.
 explain() {
-  local filter name
-  [[ ! $awaited ]] || printf '%s\n\n' "$awaited"
-  ask status || true
+  local status filter name
+  [[ ! ${awaited-} ]] || printf '%s\n\n' "$awaited"
+  status=$(ask status) || true
+  echo "$status"
+  [[ $status != *'peer "m'[45]'" has the cluster'* ]] ||
+    printf '%s\n' '' 'If you have deleted the other members on purpose, you can set the data of m4 and m5 aside, and start empty.' \
+      "Remove five-members.yml from COMPOSE_FILE, and run: ${program[*]} down --remove-orphans && make compose"
   for filter in status=restarting health=unhealthy; do
     for name in $(docker ps --format '{{.Names}}' --filter=label=com.docker.compose.project="$project" --filter="$filter"); do
       printf '\n%s is %s. Its log ends with:\n' "$name" "${filter#*=}"

@@ -58,6 +58,18 @@ func TestChanges(t *testing.T) {
 	c.change(append(lessors, "consensusd-1", "consensusd-2", "stored-3", "gatewayd")...)
 }
 
+// TestChangeToDefaultTimeout deletes the election timeout. The new gateways must not take the members' previous timeout.
+func TestChangeToDefaultTimeout(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newComposed(t)
+	c.set("QUARTET_ELECTION_TIMEOUT", "2s")
+	c.change()
+	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
+	c.set("QUARTET_ELECTION_TIMEOUT", "")
+	c.change(append([]string{"gatewayd", "consensusd-1", "consensusd-2", "consensusd-3"}, lessors...)...)
+	finish()
+}
+
 // TestChangesThatPause changes TLS, auth and the members at once, so the old balancer cannot obtain the status.
 func TestChangesThatPause(t *testing.T) {
 	tier.Compose.Require(t)

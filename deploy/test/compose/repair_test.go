@@ -30,6 +30,8 @@ func TestRepairs(t *testing.T) {
 	if strings.Count(out, "Unpausing") != 2 || strings.Count(out, "Reconnecting") != 3 || !strings.Contains(out, "The cluster is healthy.") {
 		t.Errorf("the command printed:\n%s", out)
 	}
+	c.compose("pause")
+	c.requireEnding("The cluster is healthy.")
 	c.set("QUARTET_GATEWAYS", "0")
 	if out = c.run("sh", "-c", "! make compose"); !strings.Contains(out, "QUARTET_GATEWAYS") {
 		t.Errorf("without gateways, the command printed:\n%s", out)

@@ -91,9 +91,32 @@ func TestResizeBesideFaults(t *testing.T) {
 	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "second cluster\n" {
 		t.Errorf("the grown cluster has %q", got)
 	}
-	files := c.run("sh", "-c", `docker cp "$0":/data - | tar -t`, c.container("consensusd-4"))
+	files := c.dataFiles(c.container("consensusd-4"))
 	if copies := regexp.MustCompile(`(?m)^data/restore.replaced-[^/]+/$`).FindAllString(files, -1); len(copies) != 3 {
 		t.Errorf("m4 has left its cluster three times, but its volume has:\n%s", files)
+	}
+}
+
+// TestStartBesideLeftMembers deletes the volumes of only three of five members. The other two then block a new cluster,
+// so the command must say how to set their data aside.
+func TestStartBesideLeftMembers(t *testing.T) {
+	tier.Compose.Require(t)
+	c := newClone(t)
+	c.resize(5)
+	c.put(c.client(c.addr(balancerPort)), "first cluster")
+	c.selectMembers(3)
+	c.compose("down", "--volumes", "--remove-orphans")
+	c.selectMembers(5)
+	out := c.run("sh", "-c", "! make compose")
+	remedy := regexp.MustCompile(`docker.compose down .*`).FindString(out)
+	if remedy == "" {
+		t.Fatalf("the command printed:\n%s", out)
+	}
+	c.selectMembers(3)
+	c.run("sh", "-c", remedy)
+	c.resize(5)
+	if files := c.dataFiles(c.container("consensusd-4")); !strings.Contains(files, "restore.replaced-") {
+		t.Errorf("m4 has lost the data of the first cluster:\n%s", files)
 	}
 }
 
@@ -112,9 +135,14 @@ func TestShrinkKeepsMemberAtAnotherURL(t *testing.T) {
 	if status := c.docker("exec", c.container("quartet"), "quartet", "status"); !strings.HasPrefix(status, "Healthy: 4 members") {
 		t.Errorf("want m1 to m3 and m5, got:\n%s", status)
 	}
-	if files := c.run("sh", "-c", `docker cp "$0":/data - | tar -t`, daemon); strings.Contains(files, "restore.replaced-") {
+	if files := c.dataFiles(daemon); strings.Contains(files, "restore.replaced-") {
 		t.Errorf("the volume of m5 has:\n%s", files)
 	}
+}
+
+// dataFiles lists the data directory of a container.
+func (c *composed) dataFiles(container string) string {
+	return c.run("sh", "-c", `docker cp "$0":/data - | tar -t`, container)
 }
 
 // selectMembers edits .env as the guide says.
