@@ -41,7 +41,7 @@ func TestBenchChecksEnginesBeforeAnyStart(t *testing.T) {
 	const accepted = "absent-directory"
 	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), accepted)) // a run that passes the check fails here
 	for args, want := range map[string]string{
-		"--compare-engines=badger,rocks":                 `--compare-engines "rocks": use one of [badger pebble memory]`,
+		"--compare-engines=badger,rocks":                 `--compare-engines "rocks": use one of [badger pebble memory all]`,
 		"--targets=compact --engine=badger,rocks":        `--engine "rocks": use one of [badger pebble memory]`,
 		"--compare-engines=all --engine=pebble":          "[compare-engines engine]",
 		"--compare-engines=Pebble,memory":                accepted,
