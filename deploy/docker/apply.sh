@@ -20,8 +20,8 @@ update_compact() {
 }
 
 # update_split first starts what is down, which interrupts nothing. The gateways precede the members, which may replace
-# the key that signs tokens, unless the gateways need the members' new election timeout. Members leave before the others
-# restart, because a restart waits for all voters.
+# the key that signs tokens. If the election timeout was deleted, the gateways follow the members instead. Members leave
+# before the others restart, because a restart waits for all voters.
 update_split() {
   select_split
   prepare_new_members

@@ -10,8 +10,8 @@ update_gateways() {
   fi
 }
 
-# lose_election_timeout succeeds if the gateways are about to lose their own election timeout. A new gateway then takes that
-# of the members, once, so it must start after them.
+# lose_election_timeout succeeds if the running gateways have an election timeout, and the new settings have none. Such a
+# gateway copies the members' timeout when it starts, so it must start after the members have restarted.
 lose_election_timeout() {
   local id
   id=$(running "$gateway" | tail -1)

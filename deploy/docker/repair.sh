@@ -22,7 +22,7 @@ repair() {
       echo "Reconnecting $service to the network $key."
       [[ $attached != *"<$network>"* ]] || quietly docker network disconnect "$network" "$id"
       quietly docker network connect --alias="$name" "$network" "$id"
-      # A compact member listens only on its previous address. Its peers could not reach it, so the restart costs no vote.
+      # A compact member listens only on its previous address, so its peers cannot connect until it restarts.
       [[ $name == "$service" ]] || quietly docker restart "$id"
     done <<<"$networks"
   done <<<"$(list "$@")"
