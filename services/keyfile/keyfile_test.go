@@ -1,0 +1,154 @@
+package keyfile
+
+import (
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+	"golang.org/x/text/encoding/unicode"
+)
+
+func mustRead(t *testing.T, text string) map[string]string {
+	t.Helper()
+	file, err := Read(strings.NewReader(text))
+	if err != nil {
+		t.Fatalf("%q: %v", text, err)
+	}
+	keys := map[string]string{}
+	for i, e := range file.Entries {
+		if i > 0 && e.Key <= file.Entries[i-1].Key {
+			t.Errorf("%q follows %q", e.Key, file.Entries[i-1].Key)
+		}
+		keys[e.Key] = e.Value
+	}
+	return keys
+}
+
+func TestReadKeepsTheTypedText(t *testing.T) {
+	for text, want := range map[string]map[string]string{
+		"b: 007\na: 1.10\nc: no\nd: null\ne: 2027-01-03\nf: ~\ng:\n007: 1e3\n<<: é\n": {
+			"a": "1.10", "b": "007", "c": "no", "d": "null", "e": "2027-01-03", "f": "~", "g": "", "007": "1e3", "<<": "é",
+		},
+		"# note\n---\na: |\n  1\n  2\nb: # none\nc: x#y # note\n":          {"a": "1\n2\n", "b": "", "c": "x#y"},
+		"a: !!binary |\n  /w\n  A=\nb: !!str 1\nc: '' #note\n":             {"a": "\xff\x00", "b": "1", "c": ""},
+		"a: 1\n---\nb: 2\n---\n":                                           {"a": "1", "b": "2"},
+		"\n{\n\t\"b\": 1.10, \"a\": null, \"c\": \"\\ud83d\\ude00\\/\"}\n": {"a": "null", "b": "1.10", "c": "😀/"},
+		`{"header": "x", "kvs": true}`:                                     {"header": "x", "kvs": "true"},
+		`{"header":{"cluster_id":14841639068965178418},"kvs":[{"key":"YQ==","value":"/w=="},{"key":"Yg=="},` +
+			`{"key":"Yw==","lease":7587869470816745995}],"count":3}`: {"a": "\xff", "b": ""},
+		`{"header":{"cluster_id":1}}`: {},
+		"":                            {},
+		"{}":                          {},
+	} {
+		windows := strings.ReplaceAll(text, "\n", "\r\n")
+		powerShell, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("\r\n" + windows)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, variant := range []string{text, windows, "\ufeff" + windows, powerShell} {
+			if got := mustRead(t, variant); !maps.Equal(got, want) {
+				t.Errorf("%q: got %q, want %q", variant, got, want)
+			}
+		}
+	}
+}
+
+func TestReadRefuses(t *testing.T) {
+	for text, want := range map[string]string{
+		"a: 1\nb: 2\n'a': 3":                `line 3: the key "a" is already on line 1`,
+		"a: 1\n---\n!!binary YQ==: 2":       `line 3: the key "a" is already on line 1`,
+		"{\"a\": 1,\n\n\"a\": 2}":           `line 3: the key "a" is already on line 1`,
+		"a: 1\nb:\n  c: secret":             `line 2: the key "b" has a value that is a nested map; write full keys`,
+		`a: {"secret": 1}`:                  `put it in single quotes`,
+		"a:\n- secret":                      `line 1: the key "a" has a value that is a list`,
+		"{\n\"a\": [\"secret\"]}":           `line 2: the key "a" has a value that is a nested map or a list`,
+		"\"\\e[2J\": [secret]":              `the key "\x1b[2J"`,
+		"[a]: 1":                            `line 1: the key is a list`,
+		"- a\n- b":                          `line 1: this is no map`,
+		"a=secret":                          `line 1: this is no map`,
+		"a: 1\nb: secret: x":                `line 2: mapping values are not allowed`,
+		"a: &secret":                        `anchor, alias or tag`,
+		"a: !secret":                        `anchor, alias or tag`,
+		"a: 1\nb: #secret\nc: 1":            `line 2: the key "b" has a value that is a comment`,
+		"a: !!binary secret?":               `marked as !!binary`,
+		"'': 1":                             `line 1: the key "" is empty`,
+		"a: 1\nb: secr\xe9t":                `line 2 is not UTF-8`,
+		"a\x00:\x00 \x001\x00":              `line 1 is not UTF-8`,
+		"{\"a\": 1\n\"b\": 2}":              `line 2: invalid JSON`,
+		"{\"a\": 1":                         `line 1: invalid JSON`,
+		"a: |\n  1\n" + Incomplete + "\r\n": `the export that wrote this file has failed`,
+
+		`{"header":{"cluster_id":1},"kvs":[{"key":"YQ=="}],"more":true,"count":2}`: `only 1 of 2 keys`,
+	} {
+		_, err := Read(strings.NewReader(text))
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: got %v, want %s", text, err, want)
+		}
+	}
+}
+
+// endless is a reader without an end.
+type endless struct{}
+
+func (endless) Read(p []byte) (int, error) { return len(p), nil }
+
+func TestReadRefusesALargeFile(t *testing.T) {
+	_, err := Read(endless{})
+	if err == nil || !strings.Contains(err.Error(), "snapshot") {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestAppendIsReadable(t *testing.T) {
+	for value, want := range map[string]string{
+		"hello wörld": "hello wörld", "http://a:1/#b": "http://a:1/#b", "007": `"007"`, "No": `"No"`, "": `""`, `{"it's": 1}`: `'{"it''s": 1}'`,
+		"a\n\n b\n": "|\n  a\n\n   b", "a\nb": "|-\n  a\n  b", "a\x1b\u202e": `"a\x1b\u202e"`, "\xff\x00": "!!binary /wA=",
+	} {
+		if got := string(Append(nil, Entry{Key: "/k", Value: value})); got != "/k: "+want+"\n" {
+			t.Errorf("%q: got %q, want %q", value, got, want)
+		}
+	}
+}
+
+// pieces have a meaning in YAML, in a terminal or in an encoding.
+var pieces = append(strings.Split("ay0/ \n\n\t\r:#-?|>'\"\\{}[],&*!%@`~=.é\x00\x1b\x7f\u0085\u00a0\u2028\u202e\ufeff\ufffd\uffff😀", ""),
+	"\xff", "---", "...", "null", "<<", ": ", " #", Incomplete, strings.Repeat("long ", 99), strings.Repeat("é", 499))
+
+func randomText(r *rand.Rand) string {
+	var text strings.Builder
+	for range r.IntN(7) {
+		text.WriteString(pieces[r.IntN(len(pieces))])
+	}
+	return text.String()
+}
+
+// TestRoundTrip also decodes each file into Go values, which shows that a YAML parser finds only strings.
+func TestRoundTrip(t *testing.T) {
+	for seed := range uint64(3000) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		want := map[string]string{}
+		var text []byte
+		for range 20 {
+			e := Entry{Key: randomText(r), Value: randomText(r)}
+			if _, found := want[e.Key]; !found && e.Key != "" {
+				want[e.Key], text = e.Value, Append(text, e)
+			}
+		}
+		if !utf8.Valid(text) || !isPrintable(strings.ReplaceAll(string(text), "\n", "")) {
+			t.Fatalf("seed %d: the text is not printable: %q", seed, text)
+		}
+		for _, variant := range []string{string(text), strings.ReplaceAll(string(text), "\n", "\r\n")} {
+			if got := mustRead(t, variant); !maps.Equal(got, want) {
+				t.Fatalf("seed %d: got %q, want %q", seed, got, want)
+			}
+		}
+		var typed map[string]any
+		err := yaml.Unmarshal(text, &typed)
+		if err != nil || !maps.EqualFunc(typed, want, func(got any, want string) bool { return got == want }) {
+			t.Fatalf("seed %d: YAML has %q, want %q: %v", seed, typed, want, err)
+		}
+	}
+}
