@@ -20,9 +20,9 @@ import (
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
-// Validate implements daemon.Config. It reports every invalid setting, and reads the files that auth needs.
+// Validate implements daemon.Config. It reports every invalid setting, and reads the files of auth and of the initial keys.
 func (c *Config) Validate() error {
-	return errors.Join(c.checkAddresses(), c.TLS.Validate(), c.checkSecurity(), c.checkSizes(), c.checkDurations())
+	return errors.Join(c.checkAddresses(), c.TLS.Validate(), c.checkSecurity(), c.checkInitialKeys(), c.checkSizes(), c.checkDurations())
 }
 
 func (c *Config) checkAddresses() error {

@@ -139,6 +139,7 @@ func (p *process) runGateway(dialer dial.Dialer) error {
 	w.settings.configureGateway(&c)
 	w.limitMemory(&c)
 	w.configureAuth(&c)
+	w.configureInitialKeys(&c)
 	c.StalenessMax, c.Inherit = w.settings.Staleness, w.settings.Inherit
 	deps := gatewayd.Deps{Log: p.log, Dialer: slowDialer{dialer, w}, Network: p.sockets}
 	if w.settings.Bus {
@@ -204,6 +205,7 @@ func (p *process) memberConfig() assembly.Config {
 	m.world.settings.configureMember(&c)
 	m.world.limitMemory(c.Gateway)
 	m.world.configureAuth(c.Gateway)
+	m.world.configureInitialKeys(c.Gateway)
 	if m.store.lowQuotas.Load() > 0 {
 		c.Store.QuotaBytes = m.world.settings.QuotaBytes
 	}

@@ -46,6 +46,8 @@ type settings struct {
 	// Engines has an entry for each machine that can run a member.
 	Engines        []string
 	SelfHeal, Auth bool
+	// InitialKeys gives every gateway --initial-keys.
+	InitialKeys bool
 	// QuotaBytes, unless it is 0, is the quota of a store during the fault lowerQuota. The quota is ample at other times.
 	QuotaBytes int64
 	// RefusesStatfs makes the disks refuse to report their space, so that a full disk gives no warning.
@@ -174,6 +176,7 @@ func (s *settings) extend(r *rand.Rand) {
 	s.chooseLimits(r)
 	s.CompressesBus = r.IntN(2) == 0
 	s.Cramped = r.IntN(4) == 0
+	s.InitialKeys = r.IntN(3) == 0
 }
 
 // chooseLimits draws the disk of the Raft log, its limits and the bounds.

@@ -129,6 +129,7 @@ func newWorld(seed uint64, dir string, out io.Writer) *world {
 	}
 	s := &sockets{network: w.network, host: clientHost}
 	w.writePasswordFile()
+	w.writeInitialKeys()
 	w.dialOptions = append(s.dialOptions(), grpc.WithPerRPCCredentials(&w.token))
 	w.dialer, w.client = dial.NewGRPC(s.dialOptions()...), w.newClient(w.hosts()...)
 	w.web = &http.Client{Timeout: callWithin, Transport: &http.Transport{
@@ -180,6 +181,7 @@ func (w *world) operate() {
 	if w.settings.Auth {
 		o.until("a token", w.logIn)
 	}
+	o.deleteInitialKeys()
 	o.until("the first write", func(ctx context.Context) error {
 		_, err := w.client.Put(ctx, canary, "")
 		return err
@@ -195,6 +197,7 @@ func (w *world) operate() {
 		o.runRound(round)
 	}
 	w.otherMemory.Store(0)
+	o.checkInitialKeysStayDeleted()
 	o.checkPasswordChange()
 	o.checkLessorsWithoutQuorum()
 	o.checkHandover()

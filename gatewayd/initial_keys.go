@@ -1,0 +1,131 @@
+package gatewayd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/kv"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/keyfile"
+	"github.com/quartet-kv/quartet/services/store"
+)
+
+// initialKeysLogInterval is the pause between two warnings of a load that keeps failing.
+const initialKeysLogInterval = 10 * time.Second
+
+// checkInitialKeys sets c.initialKeys to the transaction that loads the file, or to nil if there are no keys.
+func (c *Config) checkInitialKeys() (err error) {
+	c.initialKeys = nil
+	if c.InitialKeys != "" {
+		c.initialKeys, err = c.readInitialKeys()
+	}
+	if err != nil {
+		return invalidFlag("initial-keys", c.InitialKeys, err.Error())
+	}
+	return nil
+}
+
+// readInitialKeys returns an encoded transaction that puts the keys of the file if the cluster has no key.
+func (c *Config) readInitialKeys() ([]byte, error) {
+	if info, err := os.Stat(c.InitialKeys); err == nil && !info.Mode().IsRegular() { // a pipe could be read only once
+		return nil, errors.New("this is not a regular file")
+	}
+	f, err := os.Open(c.InitialKeys)
+	if err != nil {
+		return nil, errors.Unwrap(err)
+	}
+	defer f.Close()
+	file, err := keyfile.Read(f)
+	if err != nil || len(file.Entries) == 0 {
+		return nil, err
+	}
+	empty := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{}}
+	txn := &pb.TxnRequest{Compare: []*pb.Compare{empty}}
+	for _, e := range file.Entries {
+		put := &pb.PutRequest{Key: []byte(e.Key), Value: []byte(e.Value)}
+		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
+	}
+	body, err := proto.Marshal(txn)
+	if keysMax := kv.OpsInAllMax(c.TxnOpsMax); len(txn.Success) > keysMax || len(body) > c.RequestBytesMax {
+		return nil, fmt.Errorf(`the keys must fit into one transaction of %s and %d keys; load the rest with "quartet keys import"`,
+			budget.Format(int64(c.RequestBytesMax)), keysMax)
+	}
+	return body, err
+}
+
+// initialLoad writes the initial keys into a cluster at revision 1, which has never had a key. Every gateway does that
+// before it accepts clients, so no client sees the cluster without the keys, and no other write precedes them. The
+// revision is the only state, so a kill at any time leaves all keys or a cluster that is still new.
+type initialLoad struct {
+	txn       []byte
+	index     rpc.ReadIndexer
+	reader    rpc.Reader
+	proposals rpc.Proposer
+	timeout   time.Duration // of each step
+	log       *slog.Logger
+}
+
+// run returns when the cluster is beyond revision 1, or ctx ends. During the wait it runs standBy, which responds to probes.
+func (l initialLoad) run(ctx context.Context, standBy func(ctx context.Context, reason string)) error {
+	if l.txn == nil {
+		return nil
+	}
+	var standby sync.WaitGroup
+	defer standby.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	standby.Go(func() {
+		standBy(ctx, "--initial-keys is set, and no store has had a key yet; loading the keys needs a quorum and a store")
+	})
+	for logged := time.Now(); ; {
+		err := l.try(ctx)
+		if err == nil {
+			return nil
+		}
+		if time.Since(logged) > initialKeysLogInterval && ctx.Err() == nil {
+			l.log.Warn("checking or loading the initial keys failed; the gateway serves no clients and tries again", "err", err)
+			logged = time.Now()
+		}
+		err = clock.Sleep(ctx, cluster.RetryPause)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// try makes one attempt. Any store can show that the cluster is not new, but the opposite needs a read index.
+func (l initialLoad) try(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, l.timeout)
+	defer cancel()
+	read := &storepb.ReadRequest{Kind: storepb.ReadRequest_ALARMS} // it needs no permission
+	result, err := l.reader.Read(ctx, read, store.Floor{})
+	if err != nil || result.Revision > 1 {
+		return err
+	}
+	at, _, err := l.index.Wait(ctx)
+	if err != nil {
+		return err
+	}
+	result, err = l.reader.Read(ctx, read, store.FloorAt(at, 0))
+	if err != nil || result.Revision > 1 {
+		return err
+	}
+	l.log.Info("loading the initial keys, because the cluster is new")
+	_, err = l.proposals.Propose(auth.WithCaller(ctx, auth.Caller{}), logpb.Command_TXN, l.txn) // a daemon needs no user
+	return err
+}
