@@ -122,6 +122,7 @@ x-member: &member
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     QUARTET_MEMBER_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
+    QUARTET_MEMBER_INITIAL_KEYS: /tmp/initial-keys
     ETCD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
     ETCD_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
     ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
@@ -167,6 +168,7 @@ services:
     depends_on: {probe: {condition: service_completed_successfully}}
 
   # Validates the variables before any daemon starts. It is root only until it has read .env, which may be private.
+  # It also copies the file of QUARTET_INITIAL_KEYS to /tmp/initial-keys, which is empty without that variable.
   check: &check
     <<: *daemon
     restart: "no"
@@ -174,7 +176,7 @@ services:
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
     # SELinux would hide .env. The mount option z is no alternative, because it would relabel the user's whole directory.
     security_opt: [label=disable, "no-new-privileges:true"]
-    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status, --keys-file=/tmp/initial-keys]
     environment:
       <<: [*bucket, *cache, *tls]
       COMPOSE_FILE: ${COMPOSE_FILE:-}
@@ -198,6 +200,7 @@ services:
       QUARTET_ENV_FILE: ${QUARTET_ENV_FILE:-}
       QUARTET_GATEWAYS: ${QUARTET_GATEWAYS:-}
       QUARTET_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
+      QUARTET_INITIAL_KEYS: ${QUARTET_INITIAL_KEYS:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
       QUARTET_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
@@ -232,6 +235,7 @@ services:
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+      QUARTET_GATEWAYD_INITIAL_KEYS: /tmp/initial-keys
     volumes: ["certs:/certs:ro", "tmp:/tmp:ro"]
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2378", "127.0.0.1::2379"]
@@ -301,7 +305,7 @@ services:
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-1:2380", *initial-cluster]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379"]
     networks: {members: {}, peers: {aliases: [member-1.peers.internal]}}
-    volumes: ["certs:/certs:ro", "member-1:/data"]
+    volumes: ["certs:/certs:ro", "member-1:/data", "tmp:/tmp:ro"]
 
   member-2:
     <<: *member
@@ -310,7 +314,7 @@ services:
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-2:2380", *initial-cluster]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379"]
     networks: {members: {}, peers: {aliases: [member-2.peers.internal]}}
-    volumes: ["certs:/certs:ro", "member-2:/data"]
+    volumes: ["certs:/certs:ro", "member-2:/data", "tmp:/tmp:ro"]
 
   member-3:
     <<: *member
@@ -319,7 +323,7 @@ services:
       "--listen-peer-urls=http://${QUARTET_PEER_BIND:-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://member-3:2380", *initial-cluster]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379"]
     networks: {members: {}, peers: {aliases: [member-3.peers.internal]}}
-    volumes: ["certs:/certs:ro", "member-3:/data"]
+    volumes: ["certs:/certs:ro", "member-3:/data", "tmp:/tmp:ro"]
 
   single:
     <<: *daemon
@@ -328,7 +332,7 @@ services:
     command: [member, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378",
       "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://single:2379", --adapt-client-urls]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379"]
-    volumes: ["certs:/certs:ro", "single:/data"]
+    volumes: ["certs:/certs:ro", "single:/data", "tmp:/tmp:ro"]
     networks: [clients]
     working_dir: /data
     depends_on: {check-members: {condition: service_completed_successfully}}

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -49,10 +50,10 @@ var tlsNeeds = [][]string{
 
 // envCheck is one run of check-env.
 type envCheck struct {
-	dirs                          []string
-	backupDir, prefix, statusFile string
-	user                          int
-	members, forget               bool
+	dirs                                    []string
+	backupDir, prefix, statusFile, keysFile string
+	user                                    int
+	members, forget                         bool
 
 	warnings      io.Writer
 	settings      map[string]string   // as the user wrote them
@@ -72,6 +73,7 @@ func checkEnvCommand() *cobra.Command {
 	cmd.Flags().StringVar(&c.prefix, "prefix", "", "prefix of the profiles' names")
 	cmd.Flags().BoolVar(&c.members, "members", false, "check for the profiles compact and single")
 	cmd.Flags().StringVar(&c.statusFile, "status-file", "", "the backup's status file, which is created if a setting asks for a backup")
+	cmd.Flags().StringVar(&c.keysFile, "keys-file", "", "file that receives a copy of QUARTET_INITIAL_KEYS, or is emptied")
 	cmd.Flags().BoolVar(&c.forget, "forget-backup", false, "only delete --status-file")
 	return cmd
 }
@@ -85,8 +87,9 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 		return errors.Join(c.checkBackupRuns(), checkCommandLine("member --data-dir=/tmp/unused "+timingFlags))
 	}
 	c.readSettings()
+	keys, err := c.readInitialKeys()
 	if c.user != 0 {
-		err = errors.Join(syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
+		err = errors.Join(err, syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
 	}
 	err = errors.Join(err, c.checkNames(), c.checkValues(), c.checkOverrides(), checkGateways(), checkEngines(), checkTLS(),
 		c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
@@ -106,6 +109,9 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 	if strings.Contains(os.Getenv("QUARTET_GATEWAYD_CACHE_PREFIXES"), ", ") {
 		c.warn("QUARTET_GATEWAYD_CACHE_PREFIXES has a space after a comma, which becomes a part of the next prefix")
+	}
+	if err == nil && c.keysFile != "" {
+		err = durable.WriteFile(c.keysFile, keys, 0o644)
 	}
 	if err == nil {
 		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")

@@ -25,7 +25,7 @@ var composeFiles = map[string]string{"": "../../docker-compose.yml", "quartet-":
 type composeService struct {
 	Command, Entrypoint, Volumes []string
 	Environment                  map[string]string
-	statusFile                   string // replaces the path in the container
+	statusFile, keysFile         string // replace the paths in the container
 }
 
 func readComposeText(t *testing.T, path string) string {
@@ -56,7 +56,7 @@ func (s composeService) enter(t *testing.T, file string) (args []string) {
 		return value
 	}
 	for name, value := range s.Environment {
-		t.Setenv(name, os.Expand(value, expand))
+		t.Setenv(name, strings.Replace(os.Expand(value, expand), "/tmp/initial-keys", s.keysFile, 1))
 	}
 	for _, arg := range s.Command {
 		args = append(args, os.Expand(arg, expand))
@@ -74,7 +74,7 @@ func (s composeService) check(t *testing.T, files map[string]string) (output str
 		}
 	}
 	t.Setenv("QUARTET_TESTS", "")
-	output, err := executeForOutput(append(s.enter(t, files[".env"]), "--uid=0", "--dirs="+dir, "--backup-dir="+dir, "--status-file="+s.statusFile))
+	output, err := executeForOutput(append(s.enter(t, files[".env"]), "--uid=0", "--dirs="+dir, "--backup-dir="+dir, "--status-file="+s.statusFile, "--keys-file="+s.keysFile))
 	return fmt.Sprint(output, err), err == nil
 }
 

@@ -109,19 +109,24 @@ func (f *clientFlags) reloadCAs(c *clientv3.Config, log *slog.Logger) {
 	}
 }
 
-// connect returns a client, which the caller must close. It fails with the reasons if only members that wait for
-// a Raft log are running.
+// connect returns a client for the flags, which the caller must close.
 func (f *clientFlags) connect() (*clientv3.Client, error) {
 	c, err := f.config()
 	if err != nil {
 		return nil, err
 	}
+	return dialCluster(c)
+}
+
+// dialCluster returns a client, which the caller must close. It fails with the reasons if only members that wait for
+// a Raft log are running.
+func dialCluster(c clientv3.Config) (*clientv3.Client, error) {
 	if err := checkWaiting(c); err != nil {
 		return nil, err
 	}
 	client, err := newClient(c)
 	if err != nil {
-		return nil, fmt.Errorf("connect to %s: %w", strings.Join(f.endpoints, ","), explainOutage(c, err))
+		return nil, fmt.Errorf("connect to %s: %w", strings.Join(c.Endpoints, ","), explainOutage(c, err))
 	}
 	return client, nil
 }

@@ -10,6 +10,7 @@ import (
 const examples = `
 quartet version
 quartet up --members 1 --client-addr 127.0.0.1:12379
+quartet up --initial-keys keys.yaml
 quartet up --split --tls --data-dir split
 quartet member --name m1 --data-dir /var/lib/quartet
 quartet member --config-file etcd.yaml --print-config
@@ -42,6 +43,9 @@ quartet usage /registry/pods/ --limit 20 -w json
 quartet top --sort bytes
 quartet top --once -w json --endpoints db1:2379
 quartet doctor --data-dir /var/lib/quartet --endpoints db1:2379,db2:2379,db3:2379
+quartet keys export /config/
+quartet keys import keys.yaml
+quartet keys import keys.yaml --prune /config/ --dry-run
 quartet snapshot save backup.db --endpoints db1:2379,db2:2379
 quartet snapshot status backup.db -w table
 quartet snapshot inspect backup.db

@@ -68,7 +68,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	fs := ownMemberFlags(&own)
 	daemonFlags = assembly.OfferFlags(fs, "log-lag-bytes", "promote-learners", "leader-priority",
 		"disk-reserve-bytes", "export-bytes-per-second", "scrub-interval", "checkpoint-interval",
-		"learner-watches", "console-writes", "adapt-client-urls", "max-connection-age", "watch-progress-on-handover", "audit-log-file")
+		"learner-watches", "console-writes", "adapt-client-urls", "max-connection-age", "watch-progress-on-handover", "audit-log-file", "initial-keys")
 	fs.StringVar(&restoreFrom, "restore-from", "", "with --self-heal, location of a backup that is restored if all members are empty: a directory or an s3:// URL")
 	fs.StringVar(&identityFile, "restore-identity-file", "", identityFileUsage+" of --restore-from")
 	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags that have no effect, run the startup checks, and exit")

@@ -58,6 +58,9 @@ type upConfig struct {
 	offered func() map[string][]string
 	// swaps is true if a store will swap its engine, which takes a time that grows with its data.
 	swaps bool
+	// initialKeys is the value of that flag, and resumed is true if the data directory already had a cluster.
+	initialKeys string
+	resumed     bool
 }
 
 func upCommand() *cobra.Command {
@@ -78,6 +81,7 @@ output. You can kill, pause and restart these processes manually to test failure
 			if done, err := source.Load(cmd.OutOrStdout(), c.validate); done || err != nil {
 				return err
 			}
+			c.initialKeys = cmd.Flag("initial-keys").Value.String()
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			return c.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error { return c.run(ctx, log, cmd.OutOrStdout()) })
@@ -93,7 +97,7 @@ output. You can kill, pause and restart these processes manually to test failure
 	stored.AddEngineFlags(fs, &c.engine, &c.options)
 	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
-	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file")
+	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file", "initial-keys")
 	c.compaction.AddFlags(fs)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
@@ -203,6 +207,9 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		if c.log.Text() {
 			printBanner(out, hosts)
 			fmt.Fprintf(out, "  data       %s\n  console    %s\n", dir, c.consoleURL())
+			if c.resumed && c.initialKeys != "" {
+				fmt.Fprintln(out, `  keys       --initial-keys applies only to a new cluster; "quartet keys import" applies a changed file`)
+			}
 		} else { // in the log's format, because supervisors often merge the two standard streams
 			banner := daemon.LogFlags{Format: c.log.Format}
 			banner.New(ctx, out, nil).Info(readyMessage, "endpoints", strings.Join(hosts, ","), "data-dir", dir, "console", c.consoleURL())
@@ -284,6 +291,7 @@ func (c *upConfig) remember(dir string) error {
 	if errors.Is(err, os.ErrNotExist) || err == nil && len(got) == 0 { // empty after a crash during the first start
 		err = c.checkRestored(dir)
 	} else if err == nil {
+		c.resumed = true
 		if _, err := fmt.Sscanf(string(got), markerFormat, &members, &engine, &isSplit); err != nil || members != c.members || isSplit != c.split {
 			return fmt.Errorf("--data-dir=%s holds a cluster with different settings (%s); start with the same --members and --split, or another directory",
 				dir, strings.TrimSpace(string(got)))

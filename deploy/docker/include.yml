@@ -102,6 +102,7 @@ x-member: &member
     QUARTET_MEMBER_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
     QUARTET_MEMBER_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
     QUARTET_MEMBER_CHECKPOINT_INTERVAL: ${QUARTET_CHECKPOINT_INTERVAL:-}
+    QUARTET_MEMBER_INITIAL_KEYS: /tmp/initial-keys
     ETCD_ELECTION_TIMEOUT: ${QUARTET_ELECTION_TIMEOUT:-}
     ETCD_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
     ETCD_AUTO_COMPACTION_MODE: ${QUARTET_AUTO_COMPACTION_MODE:-}
@@ -141,6 +142,7 @@ services:
     network_mode: none
     depends_on: {quartet-probe: {condition: service_completed_successfully}}
   # Validates the variables before any daemon starts. It is root only until it has read .env, which may be private.
+  # It also copies the file of QUARTET_INITIAL_KEYS to /tmp/initial-keys, which is empty without that variable.
   quartet-check: &check
     <<: *daemon
     restart: "no"
@@ -148,7 +150,7 @@ services:
     cap_add: [DAC_OVERRIDE, SETGID, SETUID]
     # SELinux would hide .env. The mount option z is no alternative, because it would relabel the user's whole directory.
     security_opt: [label=disable, "no-new-privileges:true"]
-    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status, "--prefix=quartet-", "--dirs=/parent,/application"]
+    command: [check-env, --dirs=/clone, --uid=65532, --backup-dir=/data, --status-file=/tmp/backup-status, --keys-file=/tmp/initial-keys, "--prefix=quartet-", "--dirs=/parent,/application"]
     environment:
       <<: [*bucket, *cache, *tls]
       COMPOSE_FILE: ${COMPOSE_FILE:-}
@@ -172,6 +174,7 @@ services:
       QUARTET_ENV_FILE: ${QUARTET_ENV_FILE:-}
       QUARTET_GATEWAYS: ${QUARTET_GATEWAYS:-}
       QUARTET_HEARTBEAT_INTERVAL: ${QUARTET_HEARTBEAT_INTERVAL:-}
+      QUARTET_INITIAL_KEYS: ${QUARTET_INITIAL_KEYS:-}
       QUARTET_LOG_LEVEL: ${QUARTET_LOG_LEVEL:-}
       QUARTET_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_TLS_CA: ${QUARTET_TLS_CA:-}
@@ -202,6 +205,7 @@ services:
       QUARTET_GATEWAYD_ROOT_PASSWORD: ${QUARTET_ROOT_PASSWORD:-}
       QUARTET_GATEWAYD_CONSOLE_WRITES: ${QUARTET_CONSOLE_WRITES:-false}
       QUARTET_GATEWAYD_AUDIT_LOG_FILE: ${QUARTET_AUDIT_LOG_FILE:-}
+      QUARTET_GATEWAYD_INITIAL_KEYS: /tmp/initial-keys
     volumes: ["quartet-certs:/certs:ro", "quartet-tmp:/tmp:ro"]
     deploy: {replicas: "${QUARTET_GATEWAYS:-1}"}
     ports: ["127.0.0.1::2378", "127.0.0.1::2379"]
@@ -261,26 +265,26 @@ services:
     command: [member, --self-heal, --name=m1, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391},http://quartet-member-1:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-1.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-1:2380", *initial-cluster]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_1:-2391}:2379"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-1.peers.internal]}}
-    volumes: ["quartet-certs:/certs:ro", "quartet-member-1:/data"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-member-1:/data", "quartet-tmp:/tmp:ro"]
   quartet-member-2:
     <<: *member
     command: [member, --self-heal, --name=m2, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_2:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392},http://quartet-member-2:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-2.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-2:2380", *initial-cluster]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_2:-2392}:2379"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-2.peers.internal]}}
-    volumes: ["quartet-certs:/certs:ro", "quartet-member-2:/data"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-member-2:/data", "quartet-tmp:/tmp:ro"]
   quartet-member-3:
     <<: *member
     command: [member, --self-heal, --name=m3, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_3:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393},http://quartet-member-3:2379", --adapt-client-urls, "--listen-peer-urls=http://${QUARTET_PEER_BIND:-quartet-member-3.peers.internal.}:2380", "--initial-advertise-peer-urls=http://quartet-member-3:2380", *initial-cluster]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_COMPACT_PORT_3:-2393}:2379"]
     networks: {quartet-members: {}, quartet-peers: {aliases: [quartet-member-3.peers.internal]}}
-    volumes: ["quartet-certs:/certs:ro", "quartet-member-3:/data"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-member-3:/data", "quartet-tmp:/tmp:ro"]
   quartet-single:
     <<: *daemon
     profiles: [quartet-single]
     entrypoint: [/quartet, compose-member]
     command: [member, --data-dir=/data, *engine, "--engine=${QUARTET_ENGINE_1:-}", *log-level, "--console-listen=0.0.0.0:2378", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:${QUARTET_SINGLE_PORT:-2389},http://quartet-single:2379", --adapt-client-urls]
     ports: ["127.0.0.1::2378", "127.0.0.1:${QUARTET_SINGLE_PORT:-2389}:2379"]
-    volumes: ["quartet-certs:/certs:ro", "quartet-single:/data"]
+    volumes: ["quartet-certs:/certs:ro", "quartet-single:/data", "quartet-tmp:/tmp:ro"]
     networks: [quartet-clients]
     working_dir: /data
     depends_on: {quartet-check-members: {condition: service_completed_successfully}}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/datadir"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/stored"
@@ -45,6 +46,8 @@ type Config struct {
 	Endpoints []string
 	// Engine is a durable engine, such as "pebble". Empty keeps the engine of DataDir, and is "badger" for new data.
 	Engine string
+	// InitialKeys names a file in the form of "quartet keys import". A cluster that has never had a key starts with its keys.
+	InitialKeys string
 	// Log receives the members' logs. nil discards them.
 	Log *slog.Logger
 }
@@ -83,6 +86,11 @@ func (c *Config) complete() error {
 		return fmt.Errorf("%d endpoints for %d members: give one for each member, or none", len(c.Endpoints), c.Members)
 	}
 	if err := stored.CheckDurableEngine(c.Engine); err != nil {
+		return err
+	}
+	gateway := gatewayd.DefaultConfig()
+	gateway.Consensus, gateway.InitialKeys = []string{memberName(0)}, c.InitialKeys
+	if err := gateway.Validate(); err != nil {
 		return err
 	}
 	if slices.ContainsFunc(c.Endpoints, func(addr string) bool { return addr == "" || strings.HasSuffix(addr, ":0") }) {
@@ -138,6 +146,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 			return fmt.Errorf("wait for member %d: %w", m.index, err)
 		}
 	}
+	c.config.InitialKeys = "" // Restart must not depend on the file
 	// The application may have replaced gRPC's default codec with one that supports only its own messages.
 	codec := grpc.WithDefaultCallOptions(grpc.ForceCodecV2(dial.Codec()))
 	c.client, err = clientv3.New(clientv3.Config{Endpoints: c.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{codec}})

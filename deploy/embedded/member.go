@@ -71,6 +71,7 @@ func (c *Cluster) memberConfig(index int) assembly.Config {
 	config := assembly.DefaultConfig(filepath.Join(c.config.DataDir, c.config.memberDir(index)))
 	config.Locate(assembly.Location{Name: name, Consensus: name, Store: name})
 	config.Store.Engine, config.Gateway.ClientListen = c.config.Engine, []string{c.config.Endpoints[index]}
+	config.Gateway.InitialKeys = c.config.InitialKeys
 	cc := &config.Consensus
 	cc.Name, cc.SelfHeal, cc.AllListed = name, c.config.Members > 1, true
 	for i := range c.config.Members {

@@ -32,7 +32,7 @@ var topics = []struct {
 		{"initial-advertise-peer-urls", "http://localhost:2380", "URLs at which other members reach this member"},
 		{"listen-metrics-urls", "", "additional URLs that serve only metrics and health checks"},
 	}},
-	{"First start (ignored once the member has data, except by --self-heal)", "", []option{
+	{"First start (ignored once the member has data, except by --self-heal)", "initial-keys", []option{
 		{"initial-cluster", "", "comma-separated name=URL pairs of all members at the first start; empty creates a cluster of one member"},
 		{"initial-cluster-state", "new", "new to bootstrap a cluster, or existing to join a cluster that this member was added to; with --self-heal, existing forbids forming a cluster"},
 		{"initial-cluster-token", "etcd-cluster", "token from which the cluster ID is derived; use a different token for each cluster; with --self-heal, a member joins only a cluster with its token"},

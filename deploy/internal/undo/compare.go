@@ -26,7 +26,7 @@ const (
 	update action = "update"
 	remove action = "delete"
 	equal  action = "equal"
-	skip   action = "skip" // the earlier version's lease no longer exists
+	skip   action = "skip" // in an undo, the earlier version's lease no longer exists; in an import, the key has a lease
 )
 
 // change holds the earlier value and lease of a key, and its revisions in the cluster, which are 0 if it is absent.
@@ -41,6 +41,17 @@ type change struct {
 func (c change) matches(kv *mvccpb.KeyValue) bool {
 	return c.Lease == kv.Lease && bytes.Equal(c.Value, kv.Value)
 }
+
+// op returns the write that makes the change.
+func (c change) op() clientv3.Op {
+	if c.Action == remove {
+		return clientv3.OpDelete(c.Key)
+	}
+	return clientv3.OpPut(c.Key, string(c.Value), clientv3.WithLease(clientv3.LeaseID(c.Lease)))
+}
+
+// size returns the bytes of the key and the value in a transaction that guards the key.
+func (c change) size() int { return 2*len(c.Key) + len(c.Value) }
 
 // compare calls f with every key of the prefix that is in the state or in the cluster. It reads the cluster at the
 // given revision, or at the current revision if that is 0 or compacted.
@@ -116,16 +127,34 @@ type cursor struct {
 	revision, limit int64
 	page            []*mvccpb.KeyValue
 	done            bool
+	// pinned reads all pages at the revision of the first, and fails if that revision is compacted.
+	pinned bool
 }
 
-// load refills an empty page. The page stays empty at the end of the range.
+// each calls f with every remaining key.
+func (c *cursor) each(ctx context.Context, f func(*mvccpb.KeyValue) error) error {
+	for ; ; c.page = c.page[1:] {
+		if err := c.load(ctx); err != nil || len(c.page) == 0 {
+			return err
+		}
+		if err := f(c.page[0]); err != nil {
+			return err
+		}
+	}
+}
+
+// load refills an empty page, which stays empty at the end of the range. After a compaction, a cursor that is not
+// pinned continues at the current revision.
 func (c *cursor) load(ctx context.Context) error {
 	for len(c.page) == 0 && !c.done {
 		resp, err := retry(ctx, func(ctx context.Context) (*clientv3.GetResponse, error) {
 			return c.client.Get(ctx, c.from, clientv3.WithRange(c.end), clientv3.WithRev(c.revision), clientv3.WithLimit(c.limit))
 		})
+		if err == nil && c.pinned && c.revision == 0 {
+			c.revision = resp.Header.Revision
+		}
 		switch {
-		case errors.Is(err, rpctypes.ErrCompacted) && c.revision != 0:
+		case errors.Is(err, rpctypes.ErrCompacted) && c.revision != 0 && !c.pinned:
 			c.revision = 0
 		case isTooLarge(err) && c.limit > 1:
 			c.limit = 1

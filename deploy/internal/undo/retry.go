@@ -16,19 +16,21 @@ import (
 
 const (
 	requestTimeout = 15 * time.Second
-	retryInterval  = 500 * time.Millisecond
+	retryPauseMin  = 10 * time.Millisecond
+	retryPauseMax  = 500 * time.Millisecond
 	retryTimeout   = time.Minute
 )
 
-// retry repeats a request while the cluster is unavailable, for at most retryTimeout.
+// retry repeats a request while the cluster is unavailable, for at most retryTimeout. The first pauses are short,
+// because the next attempt goes to another endpoint.
 func retry[Response any](ctx context.Context, request func(context.Context) (Response, error)) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, retryTimeout)
 	defer cancel()
-	for {
+	for pause := retryPauseMin; ; pause = min(2*pause, retryPauseMax) {
 		attempt, cancel := context.WithTimeout(ctx, requestTimeout)
 		resp, err := request(attempt)
 		cancel()
-		if !isTransient(err) || clock.Sleep(ctx, retryInterval) != nil {
+		if !isTransient(err) || clock.Sleep(ctx, pause) != nil {
 			return resp, err
 		}
 	}

@@ -1,4 +1,6 @@
-// Package undo makes one prefix of a running cluster equal to an earlier state, with ordinary writes.
+// Package undo compares the keys of a running cluster with another state, and writes the difference. It uses only
+// etcd's API. Undo returns one prefix to its state in a backup. Export saves keys as text, and Import returns them to
+// that state.
 //
 // An undo saves the difference in a file, so that a compaction cannot interrupt the writes. It applies the file in
 // guarded transactions, and then compares again. A watch reports the concurrent writes that leave no difference.
@@ -26,6 +28,10 @@ type State func(f func(*mvccpb.KeyValue) error) error
 
 // Counts holds the number of keys for each action.
 type Counts struct{ Create, Update, Delete, Equal, Skip int64 }
+
+func (n *Counts) byAction() map[action]*int64 {
+	return map[action]*int64{create: &n.Create, update: &n.Update, remove: &n.Delete, equal: &n.Equal, skip: &n.Skip}
+}
 
 // Undo is one run: Begin, Plan, optionally Apply, and Close.
 type Undo struct {
@@ -90,7 +96,7 @@ func (u *Undo) Plan(ctx context.Context, state State, tempDir string) (n Counts,
 	}
 	file := bufio.NewWriter(u.changes)
 	encoder := gob.NewEncoder(file)
-	counters := map[action]*int64{create: &n.Create, update: &n.Update, remove: &n.Delete, equal: &n.Equal, skip: &n.Skip}
+	counters := n.byAction()
 	var survivors int64
 	err = u.compare(ctx, state, u.Before, func(c change) error {
 		if c.ModRevision != 0 && c.createRevision <= u.Before {

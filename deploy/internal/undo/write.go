@@ -33,7 +33,7 @@ func (u *Undo) writeAll(ctx context.Context) error {
 		} else if err != nil {
 			return err
 		}
-		size := 2*len(c.Key) + len(c.Value)
+		size := c.size()
 		if len(batch) >= u.batchOps || total+size > batchBytesMax {
 			if err := u.write(ctx, batch); err != nil {
 				return err
@@ -90,11 +90,7 @@ func (u *Undo) commit(ctx context.Context, batch []change) error {
 	compares, ops := make([]clientv3.Cmp, len(batch)), make([]clientv3.Op, len(batch))
 	for i, c := range batch {
 		compares[i] = clientv3.Compare(clientv3.ModRevision(c.Key), "=", c.ModRevision)
-		if c.Action == remove {
-			ops[i] = clientv3.OpDelete(c.Key)
-		} else {
-			ops[i] = clientv3.OpPut(c.Key, string(c.Value), clientv3.WithLease(clientv3.LeaseID(c.Lease)))
-		}
+		ops[i] = c.op()
 	}
 	attempts := 0
 	resp, err := retry(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {

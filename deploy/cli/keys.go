@@ -1,0 +1,177 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/dustin/go-humanize/english"
+	"github.com/spf13/cobra"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/migrate"
+	"github.com/quartet-kv/quartet/deploy/internal/undo"
+	"github.com/quartet-kv/quartet/services/keyfile"
+)
+
+func keysCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "keys", Short: "Export keys as text, and import them, in Quartet or etcd"}
+	cmd.AddCommand(keysExportCommand(), keysImportCommand())
+	return cmd
+}
+
+func keysExportCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "export [PREFIX]",
+		Short: "Print keys and values as YAML",
+		Long: `Prints the keys under PREFIX, or all keys, at one revision, as a flat YAML map that "quartet keys import" reads.
+Keys that have a lease are left out. If the export fails, its output ends with a line that an import refuses.`,
+		Args: cobra.MaximumNArgs(1),
+	}
+	flags := addClientFlags(cmd.Flags())
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		var n undo.Exported
+		out := bufio.NewWriter(cmd.OutOrStdout())
+		err := flags.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
+			n, err = undo.Export(ctx, client, strings.Join(args, ""), out)
+			return err
+		})
+		if errors.Is(err, rpctypes.ErrCompacted) {
+			err = fmt.Errorf("%w; repeat the export", err)
+		}
+		if err != nil {
+			fmt.Fprintln(out, keyfile.Incomplete)
+			_ = out.Flush() // err may be that of the output
+			return err
+		}
+		err = out.Flush()
+		noteLeased(cmd.ErrOrStderr(), int(n.Leased))
+		if n.Keys == 0 {
+			fmt.Fprintln(cmd.ErrOrStderr(), "warning: there are no keys to export")
+		}
+		if n.Bytes > keyfile.BytesMax {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: an import accepts at most %s; export smaller prefixes, or save a snapshot\n", size(keyfile.BytesMax))
+		}
+		return err
+	}
+	return cmd
+}
+
+func noteLeased(messages io.Writer, keys int) {
+	if keys > 0 {
+		fmt.Fprintf(messages, "left out %s with a lease\n", english.Plural(keys, "key", ""))
+	}
+}
+
+type keysImportOptions struct {
+	client *clientFlags
+	prune  string
+	dryRun bool
+}
+
+func keysImportCommand() *cobra.Command {
+	var o keysImportOptions
+	cmd := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Write the keys of a file that differ in the cluster",
+		Long: `Reads a flat YAML or JSON map of keys to values, or the output of "etcdctl get -w json". FILE may be - for standard input.
+The command checks the whole file, and then writes only the keys that differ. It never changes a key that has a lease.
+Changes that fit into one transaction are atomic. If a larger import fails, repeat the command to finish it.`,
+		Args: cobra.ExactArgs(1), RunE: o.run,
+	}
+	o.client = addClientFlags(cmd.Flags())
+	cmd.Flags().StringVar(&o.prune, "prune", "", "key prefix under which the keys that the file lacks are deleted")
+	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list the changes and make none")
+	return cmd
+}
+
+func (o *keysImportOptions) run(cmd *cobra.Command, args []string) error {
+	if cmd.Flags().Changed("prune") && o.prune == "" {
+		return errors.New("--prune is empty: specify the prefix under which keys may be deleted")
+	}
+	file, err := readImportFile(args[0], cmd.InOrStdin())
+	if err != nil {
+		return err
+	}
+	noteLeased(cmd.ErrOrStderr(), file.Leased)
+	if len(file.Entries) == 0 && o.prune != "" {
+		return errors.New(`the file has no keys, so --prune would delete the whole prefix; if you want that, use "etcdctl del --prefix"`)
+	}
+	progress := bar.New(cmd.ErrOrStderr())
+	m := undo.Import{Progress: progress.Report}
+	err = o.client.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) error {
+		defer progress.Clear()
+		m.Client = client
+		err := m.Plan(ctx, file.Entries, o.prune)
+		if err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		if o.dryRun {
+			return nil
+		}
+		return m.Apply(ctx)
+	})
+	if err != nil {
+		return err
+	}
+	summary := "%d created, %d updated, %d deleted, %d unchanged, %d skipped\n"
+	if o.dryRun {
+		summary = "dry run: %d to create, %d to update, %d to delete, %d unchanged, %d skipped\n"
+	}
+	n := m.Report(cmd.OutOrStdout(), o.dryRun)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), summary, n.Create, n.Update, n.Delete, n.Equal, n.Skip)
+	return err
+}
+
+// readImportFile reads the file at path, or stdin if path is "-".
+func readImportFile(path string, stdin io.Reader) (keyfile.File, error) {
+	name, in := "standard input", stdin
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return keyfile.File{}, err
+		}
+		defer f.Close()
+		name, in = path, f
+	}
+	file, err := keyfile.Read(in)
+	if err != nil {
+		return file, fmt.Errorf("%s: %w", name, err)
+	}
+	return file, nil
+}
+
+// withKeysClient calls run with a client for many requests, and with a context that the first Ctrl-C ends.
+// It fails soon if no endpoint responds, whereas run waits for the end of an outage.
+func (f *clientFlags) withKeysClient(ctx context.Context, run func(context.Context, *clientv3.Client) error) error {
+	c, err := f.config()
+	if err != nil {
+		return err
+	}
+	c.MaxCallSendMsgSize, c.MaxCallRecvMsgSize = undo.ResponseBytesMax, undo.ResponseBytesMax
+	c.DialKeepAliveTime, c.DialKeepAliveTimeout = askMax, askMax // the client must leave an endpoint that has frozen
+	client, err := dialCluster(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	first, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	_, err = client.Get(first, "health", clientv3.WithSerializable(), clientv3.WithCountOnly())
+	if migrate.IsUnavailable(err) {
+		return fmt.Errorf("connect to %s: %w", strings.Join(c.Endpoints, ","), explainOutage(c, err))
+	}
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop)
+	return run(clientv3.WithRequireLeader(ctx), client) // a member without a leader then refuses at once
+}

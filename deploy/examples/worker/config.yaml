@@ -1,0 +1,2 @@
+# The keys with which the tutorial's cluster starts.
+/config/greeting: hello

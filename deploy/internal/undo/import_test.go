@@ -1,0 +1,200 @@
+package undo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/embedded"
+	"github.com/quartet-kv/quartet/services/keyfile"
+)
+
+// fixture is a cluster with an ordinary client, and one whose transactions a test can disturb.
+type fixture struct {
+	*testing.T
+	other, client *clientv3.Client
+	// onWrite, if set, runs in place of each transaction that is guarded against leases.
+	onWrite func(send func() error) error
+}
+
+func newFixture(t *testing.T) *fixture {
+	t.Parallel()
+	cluster := embedded.ForTest(t, 1)
+	f := &fixture{T: t, other: cluster.Client()}
+	intercept := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		send := func() error { return invoke(ctx, method, req, reply, conn, opts...) }
+		if txn, _ := req.(*pb.TxnRequest); f.onWrite != nil && len(txn.GetCompare()) > 0 && txn.Compare[0].Target == pb.Compare_LEASE {
+			return f.onWrite(send)
+		}
+		return send()
+	}
+	var err error
+	f.client, err = clientv3.New(clientv3.Config{
+		Endpoints: cluster.Endpoints(), Logger: zap.NewNop(), MaxCallRecvMsgSize: 4 << 20, DialOptions: []grpc.DialOption{grpc.WithChainUnaryInterceptor(intercept)},
+	})
+	f.must(err)
+	t.Cleanup(func() { _ = f.client.Close() })
+	return f
+}
+
+func (f *fixture) must(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+// put returns the revision of the put.
+func (f *fixture) put(key, value string, opts ...clientv3.OpOption) int64 {
+	resp, err := f.other.Put(f.Context(), key, value, opts...)
+	f.must(err)
+	return resp.Header.Revision
+}
+
+func (f *fixture) putLeased(key string) {
+	lease, err := f.other.Grant(f.Context(), 3600)
+	f.must(err)
+	f.put(key, "leased", clientv3.WithLease(lease.ID))
+}
+
+func (f *fixture) all() *clientv3.GetResponse {
+	resp, err := f.other.Get(f.Context(), "", clientv3.WithPrefix())
+	f.must(err)
+	return resp
+}
+
+func (f *fixture) load(entries []keyfile.Entry, prune string) (Counts, error) {
+	m := Import{Client: f.client, Progress: func(string, int64, int64) {}}
+	err := m.Plan(f.Context(), entries, prune)
+	if err == nil {
+		err = m.Apply(f.Context())
+	}
+	return m.Report(io.Discard, false), err
+}
+
+// expect imports the entries, and checks the counts and the number of revisions that the import adds.
+func (f *fixture) expect(entries []keyfile.Entry, prune string, want Counts, revisions int64) {
+	f.Helper()
+	before := f.all().Header.Revision
+	got, err := f.load(entries, prune)
+	if added := f.all().Header.Revision - before; err != nil || got != want || added != revisions {
+		f.Fatalf("got %+v in %d revisions, want %+v in %d: %v", got, added, want, revisions, err)
+	}
+}
+
+func numbered(keys, valueBytes int) (entries []keyfile.Entry) {
+	for i := range keys {
+		entries = append(entries, keyfile.Entry{Key: fmt.Sprintf("/a/%04d", i), Value: strings.Repeat("v", valueBytes)})
+	}
+	return entries
+}
+
+func TestImportThatFitsIsOneTransaction(t *testing.T) {
+	f := newFixture(t)
+	entries := numbered(batchOpsMax, 11<<10)
+	f.put(entries[0].Key, "old")
+	f.put(entries[1].Key, entries[1].Value)
+	f.put("/a/surplus", "")
+	f.put("/b", "")
+	f.expect(entries, "/a/", Counts{Create: batchOpsMax - 2, Update: 1, Delete: 1, Equal: 1}, 1)
+	f.expect(entries, "/a/", Counts{Equal: batchOpsMax}, 0)
+	if got := f.all().Count; got != batchOpsMax+1 {
+		t.Errorf("the cluster has %d keys", got)
+	}
+}
+
+func TestImportLeavesLeasedKeys(t *testing.T) {
+	f := newFixture(t)
+	entries := numbered(3, 1)
+	f.putLeased(entries[0].Key)
+	f.putLeased("/a/lock")
+	f.put("/a/late", "")
+	f.onWrite = func(send func() error) error {
+		f.onWrite = nil
+		f.putLeased(entries[1].Key)
+		f.putLeased("/a/late")
+		return send()
+	}
+	f.expect(entries, "/a/", Counts{Create: 1, Skip: 4}, 3)
+	leased := 0
+	for _, kv := range f.all().Kvs {
+		if kv.Lease != 0 && string(kv.Value) == "leased" {
+			leased++
+		}
+	}
+	if leased != 4 {
+		t.Errorf("%d keys have kept their leases", leased)
+	}
+}
+
+func TestFailedImportIsFinishedByTheNext(t *testing.T) {
+	f := newFixture(t)
+	entries := numbered(3*batchOpsMax, 1)
+	f.put("/a/", "surplus")
+	results := []error{rpctypes.ErrGRPCTimeout, nil, rpctypes.ErrGRPCNoSpace}
+	f.onWrite = func(send func() error) error {
+		result := results[0]
+		results = results[1:]
+		if len(results) > 0 { // the first response is lost
+			f.must(send())
+		}
+		return result
+	}
+	_, err := f.load(entries, "/a/")
+	if !errors.Is(err, rpctypes.ErrNoSpace) || !strings.Contains(err.Error(), "confirmed 128 of 385 changes") {
+		t.Fatalf("got %v", err)
+	}
+	f.onWrite = nil
+	f.expect(entries, "/a/", Counts{Create: 2 * batchOpsMax, Delete: 1, Equal: batchOpsMax}, 3)
+}
+
+func TestImportOfLargeValues(t *testing.T) {
+	f := newFixture(t)
+	entries := numbered(9, 1<<20)
+	_, err := f.load(append(slices.Clone(entries), keyfile.Entry{Key: "/z", Value: strings.Repeat("v", 1600<<10)}), "")
+	if err == nil || !strings.Contains(err.Error(), `nothing was changed: the key "/z"`) || f.all().Count > 0 {
+		t.Fatalf("got %v, and %d keys", err, f.all().Count)
+	}
+	f.expect(entries, "", Counts{Create: 9}, 9)
+	f.expect(numbered(9, 1), "", Counts{Update: 9}, 1) // the present values exceed one response
+}
+
+// writerFunc implements io.Writer.
+type writerFunc func([]byte)
+
+func (w writerFunc) Write(p []byte) (int, error) {
+	w(p)
+	return len(p), nil
+}
+
+func TestExportReadsOneRevision(t *testing.T) {
+	f := newFixture(t)
+	f.expect(numbered(20, 1), "", Counts{Create: 20}, 1)
+	f.putLeased("/a/lock")
+	var text string
+	n, err := Export(t.Context(), f.client, "/a/", writerFunc(func(lines []byte) {
+		text += string(lines)
+		f.put("/a/0019", "later")
+	}))
+	if err != nil || n != (Exported{Keys: 20, Bytes: int64(len(text)), Leased: 1}) || !strings.HasSuffix(text, "/a/0019: v\n") {
+		t.Errorf("got %+v and %q: %v", n, text, err)
+	}
+	_, err = Export(t.Context(), f.client, "", writerFunc(func([]byte) {
+		_, err := f.other.Compact(t.Context(), f.put("/b", ""))
+		f.must(err)
+	}))
+	if !errors.Is(err, rpctypes.ErrCompacted) {
+		t.Errorf("after a compaction, got %v", err)
+	}
+}
