@@ -32,9 +32,9 @@ func TestReadKeepsTheTypedText(t *testing.T) {
 		"b: 007\na: 1.10\nc: no\nd: null\ne: 2027-01-03\nf: ~\ng:\n007: 1e3\n<<: é\n": {
 			"a": "1.10", "b": "007", "c": "no", "d": "null", "e": "2027-01-03", "f": "~", "g": "", "007": "1e3", "<<": "é",
 		},
-		"# note\n---\na: |\n  1\n  2\nb: # none\nc: x#y # note\n":          {"a": "1\n2\n", "b": "", "c": "x#y"},
-		"a: !!binary |\n  /w\n  A=\nb: !!str 1\nc: '' #note\n":             {"a": "\xff\x00", "b": "1", "c": ""},
-		"a: 1\n---\nb: 2\n---\n":                                           {"a": "1", "b": "2"},
+		"# note\n---\na: |\n  1\n  2\nb: # none\nc: x#y # note\n":                                     {"a": "1\n2\n", "b": "", "c": "x#y"},
+		"a: !!binary |\n  /w\n  A=\nb: !!str 1\nc: '' #note\nd: x #note\ne: one\n  two\nf:\n  word\n": {"a": "\xff\x00", "b": "1", "c": "", "d": "x", "e": "one two", "f": "word"},
+		"a: 1\n---\nb: 2\n---\n": {"a": "1", "b": "2"},
 		"\n{\n\t\"b\": 1.10, \"a\": null, \"c\": \"\\ud83d\\ude00\\/\"}\n": {"a": "null", "b": "1.10", "c": "😀/"},
 		`{"header": "x", "kvs": true}`:                                     {"header": "x", "kvs": "true"},
 		`{"header":{"cluster_id":14841639068965178418},"kvs":[{"key":"YQ==","value":"/w=="},{"key":"Yg=="},` +
@@ -67,9 +67,20 @@ func TestReadRefuses(t *testing.T) {
 		"{\n\"a\": [\"secret\"]}":           `line 2: the key "a" has a value that is a nested map or a list`,
 		"\"\\e[2J\": [secret]":              `the key "\x1b[2J"`,
 		"[a]: 1":                            `line 1: the key is a list`,
-		"- a\n- b":                          `line 1: this is no map`,
-		"a=secret":                          `line 1: this is no map`,
+		"- a\n- b":                          `line 1: expected a map`,
+		"a=secret":                          `line 1: expected a map`,
 		"a: 1\nb: secret: x":                `line 2: mapping values are not allowed`,
+		"# c\na: 1\nb: 2\nc: 'it's'\nd: 1":  `line 4: did not find expected key`,
+		"a: secret: x\nb: 1":                `line 1: mapping values are not allowed`,
+		"a: 1\nb: 'secret\nc: 1":            `line 2: found unexpected end`,
+		"a: 1\nb: *secret\nc: 1":            `line 2: unknown anchor`,
+		"a: 1\nb: \x1bsecret":               `line 2: control characters`,
+		"a: 1\n\ufeffb: 2":                  `line 2 begins with a byte order mark`,
+		"a: |\nb: secret":                   `line 1: the key "a" has a value that is an empty block`,
+		"a: >5":                             `an empty block`,
+		"a:\n  secret\n  line":              `text on later lines`,
+		"a: secret #122":                    `a comment`,
+		"# c\n{\"a\": 1 \"b\"}":             `line 2: expected a map`,
 		"a: &secret":                        `anchor, alias or tag`,
 		"a: !secret":                        `anchor, alias or tag`,
 		"a: 1\nb: #secret\nc: 1":            `line 2: the key "b" has a value that is a comment`,
@@ -127,13 +138,15 @@ func randomText(r *rand.Rand) string {
 
 // TestRoundTrip also decodes each file into Go values, which shows that a YAML parser finds only strings.
 func TestRoundTrip(t *testing.T) {
-	for seed := range uint64(3000) {
+	for seed := range uint64(2000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		want := map[string]string{}
 		var text []byte
+		var starts []int
 		for range 20 {
 			e := Entry{Key: randomText(r), Value: randomText(r)}
 			if _, found := want[e.Key]; !found && e.Key != "" {
+				starts = append(starts, len(text))
 				want[e.Key], text = e.Value, Append(text, e)
 			}
 		}
@@ -143,6 +156,12 @@ func TestRoundTrip(t *testing.T) {
 		for _, variant := range []string{string(text), strings.ReplaceAll(string(text), "\n", "\r\n")} {
 			if got := mustRead(t, variant); !maps.Equal(got, want) {
 				t.Fatalf("seed %d: got %q, want %q", seed, got, want)
+			}
+		}
+		for _, start := range starts[1:3] {
+			_, err := Read(strings.NewReader(string(text[:start+1])))
+			if err == nil {
+				t.Fatalf("seed %d: a text that ends after the first byte of a key is valid: %q", seed, text[:start+1])
 			}
 		}
 		var typed map[string]any

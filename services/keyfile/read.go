@@ -88,6 +88,9 @@ func readText(r io.Reader) ([]byte, error) {
 		if !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0 {
 			return nil, fmt.Errorf("line %d is not UTF-8 text; save the file as UTF-8, and write other bytes as !!binary and their Base64", number)
 		}
+		if bytes.HasPrefix(line, []byte("\ufeff")) { // it would become a part of a key
+			return nil, fmt.Errorf("line %d begins with a byte order mark, as if two files were joined; remove that character", number)
+		}
 		if bytes.HasPrefix(line, []byte(Incomplete)) {
 			return nil, errors.New("the export that wrote this file has failed, so keys are missing; repeat the export")
 		}

@@ -17,7 +17,9 @@ const implicitKeyBytesMax = 1000
 var typedWords = strings.Fields("y n yes no on off true false null")
 
 // Append appends the lines for one key to out. They contain only printable characters, and every YAML parser reads the
-// key and the value as strings. The YAML library cannot do this, because it prints some invisible characters unescaped.
+// key and the value as strings. Read refuses a file that has other keys and ends after the first byte of these lines.
+//
+// The YAML library is not used, because it prints some invisible characters unescaped.
 func Append(out []byte, e Entry) []byte {
 	key := scalar(e.Key)
 	if len(key) > implicitKeyBytesMax {

@@ -6,53 +6,90 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
+	"sort"
 	"strings"
+	"unicode"
 
 	"go.yaml.in/yaml/v3"
 )
 
-const yamlForm = `write each line as "KEY: VALUE", and put single quotes around a key or value with special characters`
+const yamlForm = `write each line as "KEY: VALUE"; put single quotes around text with special characters, and double each ' in it`
+
+// errorDetails matches the library's line number, which is often that of the enclosing map, and a quoted value.
+var errorDetails = regexp.MustCompile(`^yaml: (line \d+: )?| '.*' referenced$`)
 
 // parseYAML reads the nodes of a YAML map. Decoding them into Go values would turn 007 into 7.
 func parseYAML(text []byte) (file File, err error) {
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	for {
-		var document yaml.Node
-		err := decoder.Decode(&document)
-		if errors.Is(err, io.EOF) {
-			return file, nil
-		}
-		if err != nil {
-			return file, fmt.Errorf("%s; %s", strings.TrimPrefix(err.Error(), "yaml: "), yamlForm)
-		}
-		root := document.Content[0]
-		if root.Kind != yaml.MappingNode && (root.Kind != yaml.ScalarNode || root.Value != "") {
-			return file, fmt.Errorf("line %d: this is no map of keys to values; %s", root.Line, yamlForm)
+	roots, problem := decode(text)
+	if problem != "" {
+		return file, locate(text, problem)
+	}
+	for _, root := range roots {
+		isMap := root.Kind == yaml.MappingNode && root.Style&yaml.FlowStyle == 0
+		if !isMap && (root.Value != "" || len(root.Content) > 0) {
+			return file, fmt.Errorf("line %d: expected a map; %s", root.Line, yamlForm)
 		}
 		for pair := range slices.Chunk(root.Content, 2) {
-			e, err := yamlEntry(pair[0], pair[1])
+			e, err := yamlEntry(pair[0], pair[1], pair[0].Column > root.Column)
 			if err != nil {
 				return file, err
 			}
 			file.Entries = append(file.Entries, e)
 		}
 	}
+	return file, nil
 }
 
-func yamlEntry(key, value *yaml.Node) (e Entry, err error) {
+// decode returns the root of each document, or a description of the first syntax error.
+func decode(text []byte) (roots []*yaml.Node, problem string) {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	for {
+		var document yaml.Node
+		err := decoder.Decode(&document)
+		if errors.Is(err, io.EOF) {
+			return roots, ""
+		}
+		if err != nil {
+			return nil, errorDetails.ReplaceAllString(err.Error(), "")
+		}
+		roots = append(roots, document.Content[0])
+	}
+}
+
+// locate adds to a problem the line with which the text begins to have it.
+func locate(text []byte, problem string) error {
+	ends := []int{0}
+	for line := range bytes.Lines(text) {
+		ends = append(ends, ends[len(ends)-1]+len(line))
+	}
+	line := sort.Search(len(ends), func(lines int) bool {
+		_, found := decode(text[:ends[lines]])
+		return found == problem
+	})
+	return fmt.Errorf("line %d: %s; %s", line, problem, yamlForm)
+}
+
+// yamlEntry returns a key and its value. It refuses valid YAML that most likely has lost a part of the intended value.
+// explicit is true for a key after "?", whose value is always on a later line.
+func yamlEntry(key, value *yaml.Node, explicit bool) (e Entry, err error) {
 	e.line = key.Line
 	e.Key, err = yamlText(key)
 	if err != nil {
 		return e, fmt.Errorf("line %d: the key is %w", e.line, err)
 	}
 	e.Value, err = yamlText(value)
-	comment := key.LineComment + value.LineComment
-	if err == nil && e.Value == "" && value.Style == 0 && len(comment) > 1 && comment[1] != ' ' { // such as a color
-		err = errors.New("a comment, because it begins with #; put single quotes around it")
-	}
-	if err != nil {
+	comment, plain := key.LineComment+value.LineComment, value.Style == 0
+	switch {
+	case err != nil:
 		return e, e.errorf("has a value that is %v", err)
+	case plain && len(comment) > 1 && comment[1] != ' ' && (e.Value == "" || unicode.IsDigit(rune(comment[1]))): // #fff, or issue #1
+		return e, e.errorf(`has a value that is a comment from "#" on; put single quotes around the value, or a space after "#"`)
+	case plain && !explicit && value.Line > key.Line && strings.Contains(e.Value, " "):
+		return e, e.errorf(`has text on later lines, which YAML would join; put "|" after the colon to keep the lines`)
+	case e.Value == "" && value.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:
+		return e, e.errorf(`has a value that is an empty block; indent the lines below it, or put single quotes around a value that begins with | or >`)
 	}
 	return e, nil
 }
