@@ -35,7 +35,7 @@ func (c *Config) checkInitialKeys() (err error) {
 		c.initialKeys, err = c.readInitialKeys()
 	}
 	if err != nil {
-		return invalidFlag("initial-keys", c.InitialKeys, err.Error())
+		return invalidFlag("initial-keys", c.InitialKeys, err.Error()+" (if the cluster already has its keys, you can remove this setting)")
 	}
 	return nil
 }
@@ -71,6 +71,9 @@ func (c *Config) readInitialKeys() ([]byte, error) {
 // initialLoad writes the initial keys into a cluster at revision 1, which has never had a key. Every gateway does that
 // before it accepts clients, so no client sees the cluster without the keys, and no other write precedes them. The
 // revision is the only state, so a kill at any time leaves all keys or a cluster that is still new.
+//
+// A transaction cannot compare the cluster's revision, so it requires an empty keyspace instead. A gateway that stalls
+// between its read and its proposal therefore loads the keys again if a client has deleted every key in that time.
 type initialLoad struct {
 	txn       []byte
 	index     rpc.ReadIndexer

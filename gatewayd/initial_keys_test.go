@@ -1,0 +1,65 @@
+package gatewayd
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/store"
+)
+
+// startingCluster has the revision stale at any store, and current at a read index. It loses the outcome of a proposal.
+type startingCluster struct {
+	stale, current int64
+	quorum         bool
+	proposals      int
+}
+
+func (c *startingCluster) Wait(context.Context) (logid.ID, logid.Term, error) {
+	if !c.quorum {
+		return logid.ID{}, 0, errors.New("no leader")
+	}
+	return logid.ID{Index: 9}, 1, nil
+}
+
+func (c *startingCluster) Read(_ context.Context, _ *storepb.ReadRequest, floor store.Floor) (store.Result, error) {
+	if floor.Index == 0 {
+		return store.Result{ReadResult: &storepb.ReadResult{Revision: c.stale}}, nil
+	}
+	return store.Result{ReadResult: &storepb.ReadResult{Revision: c.current}}, nil
+}
+
+func (c *startingCluster) Propose(context.Context, logpb.Command_Kind, []byte) (*storepb.Outcome, error) {
+	c.proposals++
+	c.current++
+	return nil, context.DeadlineExceeded
+}
+
+func TestInitialKeysAreProposedOnlyToANewCluster(t *testing.T) {
+	for name, c := range map[string]struct {
+		cluster   startingCluster
+		proposals int
+		serves    bool
+	}{
+		"new":                   {startingCluster{stale: 1, current: 1, quorum: true}, 1, true},
+		"new without a quorum":  {startingCluster{stale: 1, current: 1}, 0, false},
+		"used, lagging store":   {startingCluster{stale: 1, current: 3, quorum: true}, 0, true},
+		"used without a quorum": {startingCluster{stale: 3, current: 3}, 0, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			load := initialLoad{txn: []byte("txn"), index: &c.cluster, reader: &c.cluster, proposals: &c.cluster, timeout: time.Second, log: slog.New(slog.DiscardHandler)}
+			err := load.run(ctx, func(context.Context, string) {})
+			if (err == nil) != c.serves || c.cluster.proposals != c.proposals {
+				t.Errorf("%s: got %d proposals and %v", name, c.cluster.proposals, err)
+			}
+		})
+	}
+}
