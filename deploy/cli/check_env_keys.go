@@ -20,11 +20,7 @@ func (c *envCheck) readInitialKeys() ([]byte, error) {
 	if name == "" {
 		return nil, nil
 	}
-	dirs := slices.Clone(c.dirs)
-	if len(dirs) > 1 { // in an include, the application's directories precede the clone
-		dirs = append(dirs[1:], dirs[0])
-	}
-	for _, dir := range dirs {
+	for _, dir := range slices.Backward(c.dirs) { // in an include: the working directory, the clone's parent, the clone
 		config := gatewayd.DefaultConfig()
 		config.Consensus, config.InitialKeys = []string{"c:1"}, filepath.Join(dir, name)
 		if _, err := os.Stat(config.InitialKeys); err != nil || !filepath.IsLocal(name) {
@@ -35,5 +31,5 @@ func (c *envCheck) readInitialKeys() ([]byte, error) {
 		}
 		return os.ReadFile(config.InitialKeys)
 	}
-	return nil, fmt.Errorf("%s=%s: no such file; use a path relative to the project's directory, to a file in it or below it", initialKeysVariable, name)
+	return nil, fmt.Errorf("%s=%s: no such file; use a path relative to the project's directory, which must contain the file and the target of a link", initialKeysVariable, name)
 }

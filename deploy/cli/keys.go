@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -40,20 +39,17 @@ Keys that have a lease are left out. If the export fails, its output ends with a
 	flags := addClientFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var n undo.Exported
-		out := bufio.NewWriter(cmd.OutOrStdout())
 		err := flags.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
-			n, err = undo.Export(ctx, client, strings.Join(args, ""), out)
+			n, err = undo.Export(ctx, client, strings.Join(args, ""), cmd.OutOrStdout())
 			return err
 		})
 		if errors.Is(err, rpctypes.ErrCompacted) {
 			err = fmt.Errorf("%w; repeat the export", err)
 		}
 		if err != nil {
-			fmt.Fprintln(out, keyfile.Incomplete)
-			_ = out.Flush() // err may be that of the output
+			fmt.Fprintln(cmd.OutOrStdout(), keyfile.Incomplete)
 			return err
 		}
-		err = out.Flush()
 		noteLeased(cmd.ErrOrStderr(), int(n.Leased))
 		if n.Keys == 0 {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning: there are no keys to export")
@@ -61,7 +57,7 @@ Keys that have a lease are left out. If the export fails, its output ends with a
 		if n.Bytes > keyfile.BytesMax {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: an import accepts at most %s; export smaller prefixes, or save a snapshot\n", size(keyfile.BytesMax))
 		}
-		return err
+		return nil
 	}
 	return cmd
 }
@@ -82,7 +78,7 @@ func keysImportCommand() *cobra.Command {
 	var o keysImportOptions
 	cmd := &cobra.Command{
 		Use:   "import FILE",
-		Short: "Write the keys of a file that differ in the cluster",
+		Short: "Import keys from a YAML or JSON file",
 		Long: `Reads a flat YAML or JSON map of keys to values, or the output of "etcdctl get -w json". FILE may be - for standard input.
 The command checks the whole file, and then writes only the keys that differ. It never changes a key that has a lease.
 Changes that fit into one transaction are atomic. If a larger import fails, repeat the command to finish it.`,
@@ -97,6 +93,9 @@ Changes that fit into one transaction are atomic. If a larger import fails, repe
 func (o *keysImportOptions) run(cmd *cobra.Command, args []string) error {
 	if cmd.Flags().Changed("prune") && o.prune == "" {
 		return errors.New("--prune is empty: specify the prefix under which keys may be deleted")
+	}
+	if strings.HasPrefix(o.prune, "--") { // such as --dry-run, which would then have no effect
+		return errors.New("--prune is followed by another flag: specify the prefix under which keys may be deleted")
 	}
 	file, err := readImportFile(args[0], cmd.InOrStdin())
 	if err != nil {

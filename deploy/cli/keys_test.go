@@ -34,6 +34,7 @@ func TestKeysImportChangesNothing(t *testing.T) {
 		status            int
 	}{
 		{"/a/new: 1", "--prune=", "--prune is empty", 1},
+		{"/a/new: 1", "--prune --dry-run", "followed by another flag", 1},
 		{"", "--prune=/a/", "the file has no keys", 1},
 		{"# none\n", "--prune=/a/", "the file has no keys", 1},
 		{"/a/new: 1\n" + keyfile.Incomplete, "--prune=/a/", "has failed", 1},

@@ -20,7 +20,7 @@ import (
 const (
 	// requestBytesMax is the default limit of a request. Changes that fit into it must share one transaction.
 	requestBytesMax = 1536 << 10
-	// leaseConflictsMax is how often a transaction is rebuilt because one of its keys has got a lease.
+	// leaseConflictsMax is how often a transaction is rebuilt because one of its keys has acquired a lease.
 	leaseConflictsMax = 10
 	shownKeyBytesMax  = 100
 )
@@ -95,18 +95,18 @@ func (m *Import) Apply(ctx context.Context) error {
 	largest := slices.MaxFunc(writes, func(a, b *change) int { return cmp.Compare(a.size(), b.size()) })
 	_, err := m.commit(ctx, []clientv3.Cmp{clientv3.Compare(clientv3.Version(largest.Key), "<", 0)}, []clientv3.Op{largest.op()})
 	if err != nil {
-		return fmt.Errorf("nothing was changed: %w", explain(largest, err))
+		return fmt.Errorf("nothing was changed: %w", explain([]*change{largest}, err))
 	}
 	done, err := m.inBatches(ctx, "writing", writes, m.write)
 	if err != nil {
-		return fmt.Errorf("the cluster has confirmed %d of %d changes, and repeating the command makes the rest: %w", done, len(writes), err)
+		return fmt.Errorf("the cluster has confirmed %d of %d changes; remove the cause, and run the command again to apply the rest: %w", done, len(writes), err)
 	}
 	return nil
 }
 
 func (c change) isWrite() bool { return c.Action != equal && c.Action != skip }
 
-// write commits a batch as one transaction, without the keys that have got a lease since the plan.
+// write commits a batch as one transaction, without the keys that have acquired a lease since the plan.
 func (m *Import) write(ctx context.Context, batch []*change) error {
 	for range leaseConflictsMax {
 		var guards []clientv3.Cmp
@@ -156,20 +156,25 @@ func (m *Import) inBatches(ctx context.Context, step string, changes []*change, 
 			err = f(ctx, batch)
 		}
 		if err != nil {
-			return done, explain(batch[0], err)
+			return done, explain(batch, err)
 		}
 		done += len(batch)
 	}
 	return done, nil
 }
 
-// explain names the first key of a failed transaction.
-func explain(first *change, err error) error {
-	key := keytext.Shorten([]byte(first.Key), shownKeyBytesMax)
-	if isTooLarge(err) {
-		return fmt.Errorf(`the key "%s" and its value are too large; raise the cluster's --max-request-bytes: %w`, key, err)
+// explain names the keys of a batch if they can be the cause of its error.
+func explain(batch []*change, err error) error {
+	first := keytext.Shorten([]byte(batch[0].Key), shownKeyBytesMax)
+	switch {
+	case isTooLarge(err):
+		return fmt.Errorf(`the key "%s" and its value are too large; raise the cluster's --max-request-bytes: %w`, first, err)
+	case errors.Is(err, rpctypes.ErrPermissionDenied):
+		return fmt.Errorf(`one of the keys from "%s" to "%s": %w`, first, keytext.Shorten([]byte(batch[len(batch)-1].Key), shownKeyBytesMax), err)
+	case errors.Is(err, context.Canceled):
+		return errors.New("interrupted")
 	}
-	return fmt.Errorf(`the transaction that begins with the key "%s" has failed: %w`, key, err)
+	return err
 }
 
 // Report counts the keys. It lists those that have a lease on out, and with all also those that change.

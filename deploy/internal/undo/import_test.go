@@ -180,15 +180,18 @@ func (w writerFunc) Write(p []byte) (int, error) {
 
 func TestExportReadsOneRevision(t *testing.T) {
 	f := newFixture(t)
-	f.expect(numbered(20, 1), "", Counts{Create: 20}, 1)
+	f.expect(numbered(20, exportChunkBytes), "", Counts{Create: 20}, 1)
 	f.putLeased("/a/lock")
 	var text string
 	n, err := Export(t.Context(), f.client, "/a/", writerFunc(func(lines []byte) {
+		if _, err := keyfile.Read(strings.NewReader(text)); err == nil && text != "" {
+			t.Errorf("a kill after %d bytes leaves a valid file", len(text))
+		}
 		text += string(lines)
 		f.put("/a/0019", "later")
 	}))
-	if err != nil || n != (Exported{Keys: 20, Bytes: int64(len(text)), Leased: 1}) || !strings.HasSuffix(text, "/a/0019: v\n") {
-		t.Errorf("got %+v and %q: %v", n, text, err)
+	if err != nil || n != (Exported{Keys: 20, Bytes: int64(len(text)), Leased: 1}) || strings.Contains(text, "later") {
+		t.Errorf("got %+v, or a later value: %v", n, err)
 	}
 	_, err = Export(t.Context(), f.client, "", writerFunc(func([]byte) {
 		_, err := f.other.Compact(t.Context(), f.put("/b", ""))

@@ -10,6 +10,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -146,7 +151,8 @@ func TestInitialKeysPrecedeTheFirstClient(t *testing.T) {
 		for _, entry := range slices.DeleteFunc(entries, func(e os.DirEntry) bool { return !e.IsDir() }) {
 			u.must(nil, os.RemoveAll(filepath.Join(tg.Dir(), entry.Name())))
 		}
-		early, err := tg.Client()
+		eager := grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: time.Millisecond, MaxDelay: time.Millisecond}, MinConnectTimeout: time.Minute}
+		early, err := clientv3.New(clientv3.Config{Endpoints: tg.Endpoints(), Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithConnectParams(eager)}})
 		u.must(nil, err)
 		defer early.Close()
 		launched := make(chan error, 1)
