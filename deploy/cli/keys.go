@@ -45,6 +45,8 @@ Keys that have a lease are left out. If the export fails, its output ends with a
 		})
 		if errors.Is(err, rpctypes.ErrCompacted) {
 			err = fmt.Errorf("%w; repeat the export", err)
+		} else if errors.Is(err, context.Canceled) {
+			err = errors.New("interrupted")
 		}
 		if err != nil {
 			fmt.Fprintln(cmd.OutOrStdout(), keyfile.Incomplete)

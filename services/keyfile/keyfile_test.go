@@ -77,6 +77,7 @@ func TestReadRefuses(t *testing.T) {
 		"a: 1\nb: \x1bsecret":               `line 2: control characters`,
 		"a: 1\n\ufeffb: 2":                  `line 2 begins with a byte order mark`,
 		"a: |\nb: secret":                   `line 1: the key "a" has a value that is an empty block`,
+		"a: 1\n/":                           `line 2: the file ends within a key`,
 		"a: >5":                             `an empty block`,
 		"a:\n  secret\n  line":              `text on later lines`,
 		"a: secret #122":                    `a comment`,

@@ -68,6 +68,9 @@ func locate(text []byte, problem string) error {
 		_, found := decode(text[:ends[lines]])
 		return found == problem
 	})
+	if line == len(ends)-1 && len(text)-ends[line-1] == 1 {
+		return fmt.Errorf("line %d: the file ends within a key, as if its export was killed; repeat the export", line)
+	}
 	return fmt.Errorf("line %d: %s; %s", line, problem, yamlForm)
 }
 
