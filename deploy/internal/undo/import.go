@@ -29,7 +29,7 @@ const (
 // repeating a transaction whose response was lost is harmless. It never changes a key that has a lease.
 type Import struct {
 	Client *clientv3.Client
-	// Progress is called before each request.
+	// Progress is called before each batch of reads or writes.
 	Progress func(step string, done, total int64)
 
 	changes []*change
