@@ -57,10 +57,11 @@ func Free(n int) (int, error) {
 	return 0, fmt.Errorf("no %d consecutive free ports from %d to %d", n, own.first, own.first+shareSize)
 }
 
-// takeShare locks the first block that no other process holds. It starts at a random port of the block, because
-// a stopped cluster may have used this block and needs its ports again when it restarts.
+// takeShare locks a block that no other process holds. The block and the first port in it are random, because a
+// stopped cluster has released its block, but needs the same ports when it restarts.
 func takeShare() error {
-	for first := lowest; first+shareSize <= highest; first += shareSize {
+	for _, block := range rand.Perm((highest - lowest) / shareSize) {
+		first := lowest + block*shareSize
 		f, err := durable.LockFile(filepath.Join(os.TempDir(), fmt.Sprintf("quartet-ports-%d.lock", first)), 0o666)
 		if errors.Is(err, durable.ErrLocked) || os.IsPermission(err) { // the file may belong to another user
 			continue
