@@ -96,7 +96,7 @@ var guards = []guard{
 
 // notGuards are the gateway's other flags.
 const notGuards = `adapt-client-urls advertise-client-urls auth-token auth-token-ttl auto-tls backup-status-file bcrypt-cost cache-bytes cache-prefixes
-	consensus election-timeout extensive-metrics grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout key-file
+	consensus election-timeout extensive-metrics grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout initial-keys key-file
 	learner-watches listen-metrics-urls max-concurrent-streams max-connection-age max-request-bytes max-staleness max-txn-ops
 	member memory-budget name name-from-dns nats registration-ttl request-timeout self-signed-cert-validity unsent-bytes warning-apply-duration
 	warning-unary-request-duration watch-progress-notify-interval watch-progress-on-handover watch-ring-bytes`
