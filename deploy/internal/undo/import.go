@@ -59,7 +59,7 @@ func (m *Import) Plan(ctx context.Context, entries []keyfile.Entry, prune string
 	})
 }
 
-// compare reads the keys of a batch, and sets the action of each change.
+// compare reads the keys of a batch, and sets the action of each change. A key that was skipped once stays skipped.
 func (m *Import) compare(ctx context.Context, batch []*change) error {
 	reads := make([]clientv3.Op, len(batch))
 	for i, c := range batch {
@@ -73,7 +73,7 @@ func (m *Import) compare(ctx context.Context, batch []*change) error {
 		switch kvs := resp.Responses[i].GetResponseRange().GetKvs(); {
 		case len(kvs) > 0 && kvs[0].Lease != 0:
 			c.Action = skip
-		case c.Action == remove:
+		case c.Action == remove, c.Action == skip: // a skipped key may be one to prune, which has no value to write
 		case len(kvs) == 0:
 			c.Action = create
 		case c.matches(kvs[0]):

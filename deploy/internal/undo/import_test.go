@@ -138,6 +138,25 @@ func TestImportLeavesLeasedKeys(t *testing.T) {
 	}
 }
 
+// A lock under the pruned prefix is taken and released during the import, and a second conflict follows.
+func TestImportDoesNotRecreateASkippedKey(t *testing.T) {
+	f := newFixture(t)
+	entries := numbered(2, 1)
+	f.put("/a/lock", "")
+	f.onWrite = func(send func() error) error {
+		f.putLeased("/a/lock")
+		f.onWrite = func(send func() error) error {
+			f.onWrite = nil
+			_, err := f.other.Delete(t.Context(), "/a/lock")
+			f.must(err)
+			f.putLeased(entries[0].Key)
+			return send()
+		}
+		return send()
+	}
+	f.expect(entries, "/a/", Counts{Create: 1, Skip: 2}, 4)
+}
+
 func TestFailedImportIsFinishedByTheNext(t *testing.T) {
 	f := newFixture(t)
 	entries := numbered(3*batchOpsMax, 1)
