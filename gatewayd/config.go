@@ -208,7 +208,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.DurationVar(&c.AuthTokenTTL, "auth-token-ttl", c.AuthTokenTTL, "time after its last use at which a simple token expires")
 	fs.IntVar(&c.BcryptCost, "bcrypt-cost", c.BcryptCost, "bcrypt cost factor for hashing new passwords, from 4 to 31")
 	fs.StringVar(&c.RootPasswordFile, "root-password-file", c.RootPasswordFile, "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients; $QUARTET_GATEWAYD_ROOT_PASSWORD can hold the password instead")
-	fs.StringVar(&c.InitialKeys, "initial-keys", c.InitialKeys, "YAML or JSON file with keys that are written before clients are served, if the cluster has never had a key")
+	fs.StringVar(&c.InitialKeys, "initial-keys", c.InitialKeys, "YAML or JSON file with keys that are written before clients are served, if the cluster has never had a key; the file must be valid at every start")
 	fs.DurationVar(&c.PingIntervalMin, "grpc-keepalive-min-time", c.PingIntervalMin, "minimum interval between a client's keepalive pings; a client that pings more often is disconnected, except on a TLS port that also serves HTTP; 0 selects gRPC's default of 5m")
 	fs.DurationVar(&c.KeepaliveInterval, "grpc-keepalive-interval", c.KeepaliveInterval, "idle time after which the gateway pings a client connection, except on a TLS port that also serves HTTP")
 	fs.DurationVar(&c.KeepaliveTimeout, "grpc-keepalive-timeout", c.KeepaliveTimeout, "time to wait for the response to a ping before closing the connection")

@@ -93,7 +93,7 @@ func (l initialLoad) run(ctx context.Context, standBy func(ctx context.Context, 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	standby.Go(func() {
-		standBy(ctx, "--initial-keys is set, and no store has had a key yet; loading the keys needs a quorum and a store")
+		standBy(ctx, "--initial-keys is set, so the gateway waits for a store to show whether the cluster is new; a new cluster also needs a quorum")
 	})
 	for logged := time.Now(); ; {
 		err := l.try(ctx)

@@ -42,6 +42,8 @@ func (c change) matches(kv *mvccpb.KeyValue) bool {
 	return c.Lease == kv.Lease && bytes.Equal(c.Value, kv.Value)
 }
 
+func (c change) isWrite() bool { return c.Action != equal && c.Action != skip }
+
 // op returns the write that makes the change.
 func (c change) op() clientv3.Op {
 	if c.Action == remove {

@@ -104,8 +104,6 @@ func (m *Import) Apply(ctx context.Context) error {
 	return nil
 }
 
-func (c change) isWrite() bool { return c.Action != equal && c.Action != skip }
-
 // write commits a batch as one transaction, without the keys that have acquired a lease since the plan.
 func (m *Import) write(ctx context.Context, batch []*change) error {
 	for range leaseConflictsMax {

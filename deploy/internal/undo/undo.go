@@ -1,6 +1,5 @@
 // Package undo compares the keys of a running cluster with another state, and writes the difference. It uses only
-// etcd's API. Undo returns one prefix to its state in a backup. Export saves keys as text, and Import returns them to
-// that state.
+// etcd's API. Undo restores one prefix from a backup. Export saves keys as text, and Import writes such keys to a cluster.
 //
 // An undo saves the difference in a file, so that a compaction cannot interrupt the writes. It applies the file in
 // guarded transactions, and then compares again. A watch reports the concurrent writes that leave no difference.
@@ -133,7 +132,8 @@ func (u *Undo) list(c change) error {
 	return err
 }
 
-// Apply writes the plan and verifies the prefix. After a conflict, it writes the other keys and then fails.
+// Apply writes the planned changes, and then compares the prefix with the state again. If another client has changed
+// a key, Apply still writes the other keys, and returns an error.
 func (u *Undo) Apply(ctx context.Context, state State) error {
 	err := u.writeAll(ctx)
 	if err == nil {
@@ -141,7 +141,7 @@ func (u *Undo) Apply(ctx context.Context, state State) error {
 			u.mu.Lock()
 			foreign := c.ModRevision > u.Before && !u.own[c.ModRevision]
 			u.mu.Unlock()
-			if foreign || c.Action != equal && c.Action != skip {
+			if foreign || c.isWrite() {
 				return u.fail(c.Key, concurrentWrite)
 			}
 			return nil
