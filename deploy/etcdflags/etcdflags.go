@@ -50,7 +50,7 @@ type Config struct {
 	// leased checks.
 	Compaction, Retention string
 	LogLevel              string
-	WithoutEffect         []string // "--flag=value", logged at INFO
+	WithoutEffect         []string // "--flag=value" and sometimes a reason, logged at INFO
 	Warnings              []string // complete messages, logged at WARN
 	// PeerTLS is between members, nil for plaintext.
 	PeerTLS *transport.TLSInfo
@@ -128,7 +128,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 			c.warn("%v; using the default, %s", err, row.value)
 		case row.kind != used && set.Changed:
 			// An invalid value is no error here: some version of etcd ignores this variable or key.
-			c.WithoutEffect = append(c.WithoutEffect, describe(set))
+			c.WithoutEffect = append(c.WithoutEffect, describe(set)+explainBuiltIn(row.name, set.Value.String()))
 		}
 		if err != nil {
 			v = row.value // avoids further errors with the same cause

@@ -56,11 +56,14 @@ func TestUnknownFlagIsAnError(t *testing.T) {
 }
 
 func TestIgnoredFlagsAreNamed(t *testing.T) {
-	c, err := parse(t, []string{"ETCD_MAX_WALS=3"}, "--snapshot-count=5", "--pre-vote")
+	c, err := parse(t, []string{"ETCD_MAX_WALS=3"}, "--snapshot-count=5", "--pre-vote=false", "--feature-gates=LeaseCheckpoint=true")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"--snapshot-count=5", "--pre-vote=true", "--max-wals=3"} {
+	for _, want := range []string{
+		"--snapshot-count=5", "--max-wals=3", "--pre-vote=false, because pre-vote is always on",
+		"--feature-gates=LeaseCheckpoint=true, because lease checkpoints are always on",
+	} {
 		if !slices.Contains(c.WithoutEffect, want) {
 			t.Errorf("%s is not in %v", want, c.WithoutEffect)
 		}

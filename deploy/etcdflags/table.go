@@ -1,6 +1,9 @@
 package etcdflags
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // kind says what Quartet does with one of etcd's flags.
 type kind int
@@ -8,8 +11,8 @@ type kind int
 const (
 	// used: `quartet member` does what etcd does.
 	used kind = iota
-	// ignored: it tunes something that Quartet does not have, so leaving it out
-	// changes nothing that a user relies on. Accepted, and said in the log.
+	// ignored: the flag configures something that Quartet does not have, or always does (see builtIn).
+	// It is accepted, and named in the log.
 	ignored
 	// obsolete: etcd itself ignores the flag. It takes any value, or none.
 	obsolete
@@ -51,8 +54,7 @@ var table = append(usedFlags(), []flag{
 	{"socket-reuse-port", ignored, true, "false"}, // only permits listen URLs that overlap
 	{"unsafe-no-fsync", ignored, true, "false"},   // what is written is synced all the same
 
-	// Flags with --experimental- in front that became feature gates. Stores always
-	// compare what they applied, and no lease is lost or longer for a new leader.
+	// Flags with --experimental- in front that became feature gates.
 	{"compact-hash-check-enabled", ignored, true, "false"},
 	{"enable-lease-checkpoint", ignored, true, "false"},
 	{"enable-lease-checkpoint-persist", ignored, true, "false"},
@@ -105,6 +107,31 @@ var table = append(usedFlags(), []flag{
 	{"v", obsolete, false, ""},
 	{"vv", obsolete, false, ""},
 }...)
+
+// builtIn lists the ignored flags, and their feature gates, that switch something which Quartet always does.
+var builtIn = []struct{ flags, gates, reason string }{
+	{"pre-vote", "", "pre-vote is always on"},
+	{"initial-election-tick-advance", "", "members always campaign early when the whole cluster starts"},
+	{"enable-lease-checkpoint enable-lease-checkpoint-persist", "LeaseCheckpoint LeaseCheckpointPersist", "lease checkpoints are always on"},
+	{"compact-hash-check-enabled compact-hash-check-time", "CompactHashCheck", "stores always compare their hashes periodically"},
+	{"initial-corrupt-check", "InitialCorruptCheck", "stores always compare their hashes while they serve, instead of at the start"},
+	{"socket-reuse-address", "", "listeners always set SO_REUSEADDR"},
+}
+
+// explainBuiltIn returns the clause that keeps a flag of builtIn from looking unsupported, or "" for another flag.
+func explainBuiltIn(name, value string) string {
+	var reasons []string
+	for _, b := range builtIn {
+		namesGate := func(gate string) bool { return name == "feature-gates" && strings.Contains(value, gate) }
+		if slices.Contains(strings.Fields(b.flags), name) || slices.ContainsFunc(strings.Fields(b.gates), namesGate) {
+			reasons = append(reasons, b.reason)
+		}
+	}
+	if reasons == nil {
+		return ""
+	}
+	return ", because " + strings.Join(reasons, ", and ")
+}
 
 // lookup returns the row of one of etcd's flags.
 func lookup(name string) (flag, bool) {
