@@ -31,8 +31,9 @@ func memberCommand() *cobra.Command {
 		Short: "Run one member in place of etcd, or change the membership",
 		Long: `Runs one member (its four daemons in one process) in place of etcd. It accepts the flags,
 ETCD_* environment variables and configuration file of etcd 3.4 to 3.7. Flags may have one
-dash or two. Flags of etcd that are not listed below have no effect; the log and
---print-config name them. The variables for Quartet's own flags are QUARTET_MEMBER_*.
+dash or two. Flags of etcd that are not listed below configure something that Quartet always
+does, such as pre-vote, or does not have; the log and --print-config name them. The variables
+for Quartet's own flags are QUARTET_MEMBER_*.
 
 The program runs this command if it is invoked under the name etcd.
 

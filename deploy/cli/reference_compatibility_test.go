@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -47,8 +48,11 @@ func TestCompatibilityReference(t *testing.T) {
 	}
 	defer conn.Close()
 
-	p := apiProbe{t: t, conn: conn, clientURL: "http://" + client, metricsURL: metrics}
-	checkPage(t, "compatibility.md", map[string]string{"RPCs": p.rpcTable(ctx), "Routes": p.routeTable(ctx), "Flags": etcdFlagTable(t)})
+	p := apiProbe{t: t, conn: conn, clientURL: "http://" + client}
+	p.checkRPCs(ctx)
+	p.checkRoutes(ctx, p.clientURL, clientRoutes)
+	p.checkRoutes(ctx, metrics, metricsRoutes)
+	checkPage(t, "compatibility.md", map[string]string{"Flags": etcdFlagTable(t)})
 }
 
 // probeRequests holds, as JSON, the requests of the RPCs that would block on an empty request.
@@ -61,36 +65,19 @@ var probeRequests = map[protoreflect.Name]string{
 	"Campaign": `{"name":"Yw==","lease":1}`,
 }
 
-// unsupportedRequests holds requests that etcd serves and Quartet answers with Unimplemented.
-var unsupportedRequests = map[protoreflect.Name]struct{ request, description string }{
-	"Downgrade": {`{"action":"ENABLE","version":"3.6"}`, "except the action `ENABLE`"},
-}
-
-// etcdRoutes are the routes of etcd's client port other than the JSON API.
-var etcdRoutes = []struct{ path, note string }{
-	{"/health", ""},
-	{"/livez", ""},
-	{"/livez/serializable_read", ""},
-	{"/readyz", ""},
-	{"/readyz/data_corruption", ""},
-	{"/readyz/linearizable_read", ""},
-	{"/readyz/non_learner", ""},
-	{"/readyz/serializable_read", ""},
-	{"/metrics", "see [Metrics](metrics.md)"},
-	{"/version", ""},
-	{"/debug/vars", ""},
-	{"/debug/pprof/", "requires `--enable-pprof`"},
-	{"/debug/requests", "etcd serves it at the log level debug"},
-	{"/debug/events", "etcd serves it at the log level debug"},
-	{"/config/local/log", "etcd 3.4 only; see [Reloading](flags.md#reloading)"},
-	{"/v2/keys", "the v2 API, which etcd 3.6 removed"},
-}
+// The routes of etcd other than the JSON API, as the page groups them.
+const (
+	metricsRoutes = "/health /metrics /livez /livez/serializable_read " +
+		"/readyz /readyz/data_corruption /readyz/linearizable_read /readyz/non_learner /readyz/serializable_read"
+	clientRoutes  = metricsRoutes + " /version /debug/vars /debug/pprof/"
+	missingRoutes = "/debug/requests /debug/events /config/local/log /v2/keys"
+)
 
 // apiProbe finds out what a member serves by sending it requests.
 type apiProbe struct {
-	t                     *testing.T
-	conn                  *grpc.ClientConn
-	clientURL, metricsURL string
+	t         *testing.T
+	conn      *grpc.ClientConn
+	clientURL string
 }
 
 // etcdMethods returns every RPC of the proto files that define etcd's client API.
@@ -111,26 +98,24 @@ func etcdMethods(t *testing.T) (all []protoreflect.MethodDescriptor) {
 	return all
 }
 
-func (p apiProbe) rpcTable(ctx context.Context) string {
-	table := tableHead("Service", "RPC", "Supported", "JSON routes (POST)")
+// checkRPCs fails unless the member serves every RPC and its JSON routes, with the one exception that the page names.
+func (p apiProbe) checkRPCs(ctx context.Context) {
 	for _, method := range etcdMethods(p.t) {
 		request := cmp.Or(probeRequests[method.Name()], "{}")
-		support := yesNo(p.implements(ctx, method, request))
-		if except, ok := unsupportedRequests[method.Name()]; ok && !p.implements(ctx, method, except.request) {
-			support += ", " + except.description
+		if !p.implements(ctx, method, request) {
+			p.t.Errorf("%s is not served", method.FullName())
 		}
-		var routes []string
+		if method.Name() == "Downgrade" && p.implements(ctx, method, `{"action":"ENABLE","version":"3.6"}`) {
+			p.t.Error("Downgrade serves the action ENABLE, which the page lists as missing")
+		}
 		for _, path := range jsonRoutes(method) {
 			for _, alias := range []string{path, strings.Replace(path, "/v3/", "/v3beta/", 1)} {
 				if !p.serves(ctx, http.MethodPost, p.clientURL+alias, request) {
 					p.t.Errorf("%s is not served", alias)
 				}
 			}
-			routes = append(routes, codeSpan(path))
 		}
-		table += tableRow(string(method.Parent().Name()), codeSpan(string(method.Name())), support, cmp.Or(strings.Join(routes, ", "), "none, as in etcd"))
 	}
-	return table
 }
 
 func jsonRoutes(method protoreflect.MethodDescriptor) (paths []string) {
@@ -167,13 +152,13 @@ func (p apiProbe) implements(ctx context.Context, method protoreflect.MethodDesc
 	return status.Code(err) != codes.Unimplemented
 }
 
-func (p apiProbe) routeTable(ctx context.Context) string {
-	table := tableHead("Route", "On client URLs", "On metrics URLs", "Note")
-	for _, route := range etcdRoutes {
-		table += tableRow(codeSpan(route.path), yesNo(p.serves(ctx, http.MethodGet, p.clientURL+route.path, "")),
-			yesNo(p.serves(ctx, http.MethodGet, p.metricsURL+route.path, "")), route.note)
+// checkRoutes fails unless a URL serves exactly the given routes of etcd.
+func (p apiProbe) checkRoutes(ctx context.Context, url, routes string) {
+	for path := range strings.FieldsSeq(clientRoutes + " " + missingRoutes) {
+		if got := p.serves(ctx, http.MethodGet, url+path, ""); got != slices.Contains(strings.Fields(routes), path) {
+			p.t.Errorf("%s is served: %t, but the page says otherwise", url+path, got)
+		}
 	}
-	return table
 }
 
 // serves reports whether a route has a handler. A handler may itself respond with 404, but then with etcd's error.
@@ -198,27 +183,23 @@ func (p apiProbe) serves(ctx context.Context, method, url, body string) bool {
 	return strings.Contains(string(text), "etcdserver: ")
 }
 
-func yesNo(yes bool) string {
-	if yes {
-		return "yes"
-	}
-	return "no"
-}
-
-// etcdFlagTable classifies each of etcd's flags. The help shows exactly the flags that are honoured. Each other
-// flag is set to a sample value, to see whether a first start refuses it or warns about it.
+// etcdFlagTable groups etcd's flags by their treatment. The help shows exactly the flags that are honoured. Each other
+// flag is set to a sample value, to see whether a first start refuses it, and what it reports.
 func etcdFlagTable(t *testing.T) string {
-	table := tableHead("Flag", "In `quartet member`")
 	all := pflag.NewFlagSet("member", pflag.ContinueOnError)
 	etcdflags.Register(all)
-	dir := t.TempDir()
+	dir, groups := t.TempDir(), map[string][]string{}
 	all.VisitAll(func(f *pflag.Flag) {
-		treatment := "honoured"
+		treatment := "**Honoured**"
 		if f.Hidden {
 			treatment = hiddenFlagTreatment(t, f, dir)
 		}
-		table += tableRow(codeSpan("--"+f.Name), treatment)
+		groups[treatment] = append(groups[treatment], codeSpan("--"+f.Name))
 	})
+	table := tableHead("In `quartet member`", "Flags")
+	for _, treatment := range slices.Sorted(maps.Keys(groups)) {
+		table += tableRow(treatment, strings.Join(groups[treatment], ", "))
+	}
 	return table
 }
 
@@ -231,17 +212,19 @@ func hiddenFlagTreatment(t *testing.T, f *pflag.Flag, dataDir string) string {
 		t.Fatal(err)
 	}
 	c, err := flags.Config(nil)
+	i := slices.IndexFunc(c.WithoutEffect, func(s string) bool { return strings.HasPrefix(s, "--"+f.Name+"=") })
 	switch {
-	case err != nil && f.Name == "proxy":
-		return "**refused**, unless it is `off`"
-	case err != nil && strings.Contains(err.Error(), "discovery service"):
-		return "**refused** if the first start depends on it; otherwise no effect"
-	case err != nil || !slices.ContainsFunc(c.WithoutEffect, func(s string) bool { return strings.HasPrefix(s, "--"+f.Name+"=") }):
-		t.Errorf("--%s=%s is not reported as having no effect (error: %v)", f.Name, value, err)
+	case err != nil && (f.Name == "proxy" || strings.Contains(err.Error(), "discovery service")):
+		return "**Refused** at [some first starts](#refused-starts); otherwise no effect"
+	case err != nil || i < 0:
+		t.Fatalf("--%s=%s is not reported as having no effect (error: %v)", f.Name, value, err)
 	case len(c.Warnings) > 0:
-		return "no effect; logs a warning"
+		return "**No effect**, with a warning"
 	case f.Value.Type() == "string" && f.NoOptDefVal != "":
-		return "no effect, as in etcd"
+		return "**No effect**, as in etcd"
 	}
-	return "no effect"
+	if _, reason, found := strings.Cut(c.WithoutEffect[i], ", because "); found {
+		return "**Built in**: " + reason
+	}
+	return "**No effect**"
 }

@@ -2,7 +2,7 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,24 +14,43 @@ import (
 	"github.com/quartet-kv/quartet/services/settings"
 )
 
+// sharedGroups names the flags that the page describes once, by the group's title. Each command that declares such a flag
+// as the group's command does, with the same default, variable and help, links to the group.
+var sharedGroups = map[string]struct{ command, flags string }{
+	"Client flags":  {"status", "endpoints cacert cert key user write-out"},
+	"Gateway flags": {"gatewayd", "adapt-client-urls audit-log-file console-writes initial-keys max-connection-age"},
+	"Memory flags": {"up", "memory-budget batch-bytes-max cache-bytes engine-profile entry-cache-bytes inflight-bytes-max " +
+		"keyspace-bytes outcome-bytes-max ring-bytes-max uncommitted-bytes-max unsent-bytes watch-ring-bytes"},
+	"Raft flags": {"consensusd", "leader-priority log-lag-bytes promote-learners"},
+	"Restore flags": {"snapshot restore", "bump-revision consensus-dir data-dir engine initial-advertise-peer-urls initial-cluster " +
+		"initial-cluster-token initial-memory-map-size mark-compacted members name replace store-dir wal-dir"},
+	"Server flags":  {"stored", "config-file print-config listen tls-ca tls-cert tls-key log-format log-level metrics-listen trace-addr trace-samples"},
+	"Storage flags": {"stored", "disk-reserve-bytes engine engine-option export-bytes-per-second scrub-interval"},
+}
+
 // TestFlagsReference fails if reference/flags.md does not describe the command tree.
 func TestFlagsReference(t *testing.T) {
-	index := tableHead("Command", "Purpose")
-	var sections strings.Builder
+	page := map[string]string{"Index": tableHead("Command", "Purpose")}
+	links := map[string]string{} // to the group of each shared row
+	for _, title := range slices.Sorted(maps.Keys(sharedGroups)) {
+		cmd := findCommand(sharedGroups[title].command)
+		page["Shared"] += "\n### " + title + "\n" + flagTableHead
+		for name := range strings.FieldsSeq(sharedGroups[title].flags) {
+			row := sharedRow(cmd, cmd.Flags().Lookup(name))
+			page["Shared"] += row
+			links[row] = "[" + title + "](#" + strings.ToLower(strings.ReplaceAll(title, " ", "-")) + ")"
+		}
+	}
 	for _, cmd := range documentedCommands(command()) {
 		path := cmd.CommandPath()
-		index += tableRow(fmt.Sprintf("[`%s`](#%s)", path, strings.ReplaceAll(path, " ", "-")), escapeMarkdown(cmd.Short))
-		sections.WriteString(commandSection(cmd))
+		page["Index"] += tableRow("[`"+path+"`](#"+strings.ReplaceAll(path, " ", "-")+")", escapeMarkdown(cmd.Short))
+		page["Commands"] += commandSection(cmd, links)
 	}
-	checkPage(t, "flags.md", map[string]string{"Index": index, "Commands": sections.String()})
+	checkPage(t, "flags.md", page)
 }
 
 func TestEveryMemberFlagHasATopic(t *testing.T) {
-	member, _, err := command().Find([]string{"member"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, rest, found := strings.Cut(member.Annotations["flags"], "Other flags:"); found {
+	if _, rest, found := strings.Cut(findCommand("member").Annotations["flags"], "Other flags:"); found {
 		t.Errorf("add these flags to a topic in etcdflags/help.go:%s", rest)
 	}
 }
@@ -46,7 +65,12 @@ func documentedCommands(parent *cobra.Command) (all []*cobra.Command) {
 	return all
 }
 
-func commandSection(cmd *cobra.Command) string {
+func findCommand(path string) *cobra.Command {
+	all := documentedCommands(command())
+	return all[slices.IndexFunc(all, func(cmd *cobra.Command) bool { return cmd.CommandPath() == "quartet "+path })]
+}
+
+func commandSection(cmd *cobra.Command, links map[string]string) string {
 	text := "\n## " + cmd.CommandPath() + "\n"
 	for paragraph := range strings.SplitSeq(cmp.Or(cmd.Long, cmd.Short+"."), "\n\n") {
 		if strings.HasPrefix(paragraph, " ") {
@@ -61,14 +85,20 @@ func commandSection(cmd *cobra.Command) string {
 	if cmd.HasExample() {
 		text += "\n" + codeBlock(cmd.Example)
 	}
-	if grouped, ok := cmd.Annotations["flags"]; ok {
-		return text + flagTablesByTopic(cmd, grouped)
+	var flags []*pflag.Flag
+	help, grouped := cmd.Annotations["flags"]
+	if !grouped {
+		cmd.Flags().VisitAll(func(f *pflag.Flag) { flags = append(flags, f) })
 	}
-	if cmd.HasAvailableFlags() {
-		text += flagTableHead
-		cmd.Flags().VisitAll(func(f *pflag.Flag) { text += flagRow(cmd, f) })
+	for _, m := range topicOrFlag.FindAllStringSubmatch(help, -1) { // in the order and with the headings of the help
+		if topic, name := m[1], m[2]; topic != "" {
+			text += flagTable(cmd, flags, links) + "\n### " + topic + "\n"
+			flags = nil
+		} else {
+			flags = append(flags, cmd.Flags().Lookup(name))
+		}
 	}
-	return text
+	return text + flagTable(cmd, flags, links)
 }
 
 // codeBlock indents text that the help already indents by two spaces. It avoids fences, because the test of the
@@ -80,22 +110,28 @@ var (
 	topicOrFlag   = regexp.MustCompile(`(?m)^  (?:([A-Z].*):$|(?:-\w,|   ) --([\w.-]+))`)
 )
 
-// flagTablesByTopic follows the order and the headings of a grouped help text.
-func flagTablesByTopic(cmd *cobra.Command, help string) (text string) {
-	for _, m := range topicOrFlag.FindAllStringSubmatch(help, -1) {
-		if topic, name := m[1], m[2]; topic != "" {
-			text += "\n### " + topic + "\n" + flagTableHead
-		} else {
-			text += flagRow(cmd, cmd.Flags().Lookup(name))
+// flagTable describes the flags that are not shared, and then names the shared flags beside the links to their groups.
+func flagTable(cmd *cobra.Command, flags []*pflag.Flag, links map[string]string) (text string) {
+	shared := map[string][]string{}
+	for _, f := range flags {
+		if link, ok := links[sharedRow(cmd, f)]; ok {
+			shared[link] = append(shared[link], codeSpan("--"+f.Name))
+		} else if !f.Hidden && f.Name != "help" {
+			text = cmp.Or(text, flagTableHead) + flagRow(cmd, f)
 		}
+	}
+	for _, link := range slices.Sorted(maps.Keys(shared)) {
+		text += "\n" + link + ": " + strings.Join(shared[link], ", ") + "\n"
 	}
 	return text
 }
 
+// sharedRow returns the row of a flag without the command's name in its variable.
+func sharedRow(cmd *cobra.Command, f *pflag.Flag) string {
+	return strings.Replace(flagRow(cmd, f), "`QUARTET_"+strings.ToUpper(cmd.Name())+"_", "`QUARTET_<COMMAND>_", 1)
+}
+
 func flagRow(cmd *cobra.Command, f *pflag.Flag) string {
-	if f.Hidden || f.Name == "help" {
-		return ""
-	}
 	name := codeSpan("--" + f.Name)
 	if f.Shorthand != "" {
 		name += ", " + codeSpan("-"+f.Shorthand)
