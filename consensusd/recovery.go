@@ -86,6 +86,7 @@ func (c *Consensusd) retire(ctx context.Context, in *instance, cause error) erro
 }
 
 // recover makes a new log the current instance. It returns nil without one when ctx ends.
+// The process and the other daemons of a compact member keep running during the recovery.
 func (c *Consensusd) recover(ctx context.Context, cause error) error {
 	blocked := c.metrics().repairBlocked
 	defer blocked.Set(0)

@@ -1,5 +1,6 @@
 // Package filesys is the file system through which the daemons change their files: the Raft log, the segments, the
 // markers and Pebble's index. Tests replace it to inject faults. Badger maps its files, and does not use it.
+// Neither do the temporary files of external sorts.
 package filesys
 
 import (
