@@ -20,6 +20,10 @@ import (
 
 // With --wal-dir, the Raft log is in that directory's entry LogDir, and the data directory's LogDir is a symbolic link to
 // it. Tools and older releases therefore find the log without the flag, and a link without a target reveals a missing disk.
+//
+// If --wal-dir names a copy of the linked log, the member uses the copy, unless the linked log was written later. If it
+// names an empty directory, the linked log stays where it is, and a data directory that may be a copy is refused. A log
+// that is only in --wal-dir is adopted, unless its own data directory still exists (owner.go).
 
 const (
 	// logCopy is the work directory in --wal-dir.
