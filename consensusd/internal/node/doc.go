@@ -101,7 +101,8 @@
 //   - One write to the log has taken longer than DiskStallMax. The target must have written entries that
 //     are still waiting here, because an election does not help if all disks are stalled.
 //   - Its log's disk is nearly full, or has less than ampleRoom and the log is full. The target must report twice the room.
-//   - A healthy voter that has caught up reports a higher priority.
+//   - A healthy voter that has caught up reports a higher priority. A member reports 0 while its log's disk is nearly full.
+//     After a transfer for lack of room, it does so until that room has doubled or has reached ampleRoom.
 //
 // # Truncation
 //
