@@ -6,8 +6,7 @@
 //   - A handler takes a Claim for each large response, and waits for room. That also applies without a memory budget.
 //   - The Budget always limits the requests that clients have not finished sending (unfinished.go).
 //
-// The Budget ends no healthy stream in favor of a new one. A stream that has created its first watchers gets extra room for
-// further ones, because the refusal of one watcher ends the whole stream.
+// The Budget ends no healthy stream in favor of a new one.
 //
 // The Budget closes connections as a last resort, because gRPC and net/http cannot drop what they have buffered.
 // The package admission has another job: it shares the cluster's capacity among complete requests, and closes nothing.
