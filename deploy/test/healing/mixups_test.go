@@ -62,7 +62,7 @@ const (
 	ofM2      = present + "/m2"
 )
 
-// mixUp is a row of the tables in docs/reference/directories.md.
+// mixUp is a combination of files that docs/reference/directories.md describes.
 type mixUp struct {
 	// store and log are the sets from which m1 gets these parts. With disks, they are the data directory and --wal-dir.
 	store, log string
