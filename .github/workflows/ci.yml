@@ -88,26 +88,6 @@ jobs:
         run: .ci/full ${{ matrix.name }}
       - if: matrix.docker
         run: sudo --preserve-env env "PATH=$PATH" .ci/full ${{ matrix.name }}
-      - uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.name }}
-          path: .ci/records
-          include-hidden-files: true
-          if-no-files-found: error
-
-  complete:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    needs: test
-    runs-on: ubuntu-24.04
-    timeout-minutes: 5
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: actions/download-artifact@v5
-        with:
-          path: .ci/records
-      - run: .ci/complete
 
   govulncheck:
     runs-on: ubuntu-24.04

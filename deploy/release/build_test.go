@@ -11,13 +11,19 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
-// TestRelease builds the release in two clones, which share Go's build cache.
+// TestRelease builds the release in two clones, which share Go's build cache. Each further platform
+// takes minutes to compile, so only the group Long has them.
 func TestRelease(t *testing.T) {
-	dir := makeRelease(t, "022", *platforms)
-	for platform := range strings.FieldsSeq(*platforms) {
+	platforms := "linux/" + runtime.GOARCH
+	if tier.Long.Selected() {
+		platforms = "linux/amd64 linux/arm64 darwin/arm64"
+	}
+	dir := makeRelease(t, "022", platforms)
+	for platform := range strings.FieldsSeq(platforms) {
 		goos, goarch, _ := strings.Cut(platform, "/")
 		program := dir + "/quartet-" + goos + "-" + goarch
 		if goos == "darwin" {
@@ -40,7 +46,7 @@ func TestRelease(t *testing.T) {
 			contains(t, checked, file.Name()+": OK")
 		}
 	}
-	run(t, "diff", "--recursive", dir, makeRelease(t, "077", *platforms))
+	run(t, "diff", "--recursive", dir, makeRelease(t, "077", platforms))
 }
 
 // makeRelease runs "make release" in a new clone, and returns the directory of the results.

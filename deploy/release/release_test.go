@@ -1,12 +1,11 @@
 // Package release tests the scripts that make a release. The tests release the last commit in temporary clones.
-// That takes minutes, so they need a flag:
+// That takes minutes, so they are in a group:
 //
-//	go test ./deploy/release -release -timeout 60m
+//	QUARTET_TESTS=install go test ./deploy/release -timeout 60m
 package release
 
 import (
 	"context"
-	"flag"
 	"os"
 	"os/exec"
 	"strings"
@@ -16,12 +15,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/version"
-)
-
-var (
-	release   = flag.Bool("release", false, "run the tests that make a release of the last commit, which takes minutes")
-	platforms = flag.String("platforms", "linux/amd64 linux/arm64 darwin/arm64", "platforms of the release, separated by spaces")
 )
 
 // waitTimeout limits the start and the stop of a server, and each request.
@@ -39,12 +34,10 @@ func TestChangelogBeginsWithThisRelease(t *testing.T) {
 	}
 }
 
-// clone returns a new clone of the last commit, in which a test can commit and tag. It skips the test without -release.
+// clone returns a new clone of the last commit, in which a test can commit and tag. It requires the group Install.
 func clone(t *testing.T) string {
 	t.Helper()
-	if !*release {
-		t.Skip("only with -release")
-	}
+	tier.Install.Require(t)
 	dir := t.TempDir()
 	run(t, "git", "clone", "--quiet", "--no-tags", "../..", dir)
 	for key, value := range map[string]string{

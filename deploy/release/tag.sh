@@ -16,7 +16,7 @@ newest=$(awk '/^## / { sub(/,$/, "", $2); print $2; exit }' CHANGELOG.md)
   fail "CHANGELOG.md begins with \"$newest\", but services/version has $release; set both to the new version"
 existing=$(git tag --list "$version" "${module_tags[@]}")
 [ -z "$existing" ] || fail "these tags exist already; choose a new version:" $existing
-.ci/complete
+[ -f ".ci/records/$(git rev-parse HEAD)/passed" ] || fail "this commit has not passed .ci/release in this checkout; run it"
 
 # stage FILE puts its input into the release commit as FILE.
 stage() { git update-index --cacheinfo "100644,$(git hash-object -w --stdin),$1"; }

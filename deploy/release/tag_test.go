@@ -44,7 +44,7 @@ func TestTagRefusesAnUnpreparedRelease(t *testing.T) {
 		"uncommitted change": {"echo >>README.md", "uncommitted changes"},
 		"unreleased changes": {"sed -i '1i ## Unreleased' CHANGELOG.md && git commit -qam change", "CHANGELOG.md begins with"},
 		"existing tag":       {"git tag stored/v" + testRelease, "exist already"},
-		"untested commit":    {"git checkout -q HEAD~ .ci/complete && git commit -qam change", "have not passed"},
+		"untested commit":    {"git commit -q --allow-empty -m change", "has not passed .ci/release"},
 		"foreign replace":    {"go mod edit -replace=example.com/a=../a proto/go.mod && git commit -qam change", "replaces a module"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -64,14 +64,14 @@ func TestTagRefusesAnUnpreparedRelease(t *testing.T) {
 }
 
 // prepareRelease returns a clone in which a maintainer has committed the version testRelease.
-// In that commit, a stub replaces the check that all tests have passed.
+// The clone has a record that this commit has passed the release check.
 func prepareRelease(t *testing.T) (checkout string) {
 	checkout = clone(t)
 	source := checkout + "/services/version/version.go"
 	code := strings.Replace(string(read(t, source)), `Release = "`+version.Release, `Release = "`+testRelease, 1)
 	must(t, os.WriteFile(source, []byte(code), 0o644))
 	must(t, os.WriteFile(checkout+"/CHANGELOG.md", []byte("# Changelog\n\n## "+testRelease+"\n"), 0o644))
-	must(t, os.WriteFile(checkout+"/.ci/complete", []byte("#!/bin/sh\n"), 0o755))
 	run(t, "git", "-C", checkout, "commit", "--quiet", "--all", "--message", "release: "+testRelease)
+	run(t, "env", "--chdir", checkout, "sh", "-c", `install -D /dev/null ".ci/records/$(git rev-parse HEAD)/passed"`)
 	return checkout
 }

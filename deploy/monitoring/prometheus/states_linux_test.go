@@ -48,6 +48,7 @@ func TestSignalsOfSeparateDaemons(t *testing.T) {
 // checkStates takes one cluster through all states. Its Prometheus also scrapes a healthy cluster.
 func checkStates(t *testing.T, label string, daemons ...string) {
 	tier.Prometheus.Require(t)
+	tier.Long.Require(t)
 	binaries := harness.NewBinaries(t.TempDir())
 	env, err := binaries.Environment(t.Context(), []harness.Kind{harness.Compact})
 	must(t, err)

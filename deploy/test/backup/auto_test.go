@@ -91,7 +91,7 @@ func (c trio) checkProbesWhileWaiting(endpoint string) {
 }
 
 func TestEmptyMembersRestoreTheBackup(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	f := newFixture(t, harness.Compact)
 	f.write(30)
@@ -131,7 +131,7 @@ func TestEmptyMembersRestoreTheBackup(t *testing.T) {
 }
 
 func TestStartCompletesCommittedRestore(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	f := newFixture(t, harness.Compact)
 	f.write(20)
@@ -148,7 +148,7 @@ func TestStartCompletesCommittedRestore(t *testing.T) {
 }
 
 func TestClientAvoidsWaitingMember(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	c := newFixture(t, harness.Compact).startTrio(harness.Compact)
 	c.wipe("m3")
@@ -181,7 +181,7 @@ func (c trio) checkKeyEverywhere(key string) {
 }
 
 func TestForceNewClusterLeftOnKeepsTheCluster(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	c := newFixture(t, harness.Compact).startTrio(harness.Compact)
 	c.checkKeyEverywhere("kept")
@@ -230,7 +230,7 @@ func TestImportedMembersHeal(t *testing.T) {
 
 // With --discovery-srv, a member with a log has no member list, so it learns its peers only from their connections.
 func TestCorruptLogHealsWithoutMemberList(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	c := newFixture(t, harness.Compact).startTrio(harness.Compact)
 	c.checkKeyEverywhere("kept")

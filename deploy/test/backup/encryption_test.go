@@ -15,7 +15,7 @@ import (
 )
 
 func TestEncryptedBackupSurvivesAKill(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	f := newFixture(t, harness.Compact)
 	id, err := age.GenerateX25519Identity()

@@ -68,10 +68,10 @@ type fixture struct {
 func onEachSource(t *testing.T, test func(*fixture)) {
 	for _, kind := range []harness.Kind{harness.Compact, harness.Etcd34, harness.Etcd37} {
 		t.Run(string(kind), func(t *testing.T) {
-			if kind.Quartet() {
-				tier.Long.Require(t)
-			} else {
+			tier.Release.Require(t)
+			if !kind.Quartet() {
 				tier.Etcd.Require(t)
+				tier.Long.Require(t)
 			}
 			t.Parallel()
 			test(newFixture(t, kind))

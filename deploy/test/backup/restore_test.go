@@ -48,7 +48,7 @@ func TestEtcdRestoresTheOutput(t *testing.T) {
 }
 
 func TestLaterRestoreExceedsARestoreThatWasNotBackedUp(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f := newFixture(t, harness.Compact)
 	f.startBackup()
 	early := f.write(10)
@@ -65,7 +65,7 @@ func TestLaterRestoreExceedsARestoreThatWasNotBackedUp(t *testing.T) {
 }
 
 func TestEveryRestoreReportsTheTimeOfItsUsers(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	f := newFixture(t, harness.Compact)
 	f.startBackup()

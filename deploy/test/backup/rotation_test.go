@@ -25,7 +25,7 @@ type rotation struct {
 }
 
 func newRotation(t *testing.T) *rotation {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	program, err := binaries.Of(context.Background(), harness.Compact)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)

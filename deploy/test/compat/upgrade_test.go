@@ -28,14 +28,19 @@ func TestRollingUpgrade(t *testing.T) {
 	rollingUpgrade(t, oldestRelease, compact)
 }
 
-// TestRollingUpgradeOfOlderReleases covers the releases and modes that TestRollingUpgrade omits.
+// TestRollingUpgradeOfOlderReleases covers the releases and modes that TestRollingUpgrade omits. Without the group
+// Long, it takes only the last release of each earlier data format.
 func TestRollingUpgradeOfOlderReleases(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
-	rollingUpgrade(t, oldestRelease, split)
-	for _, from := range releases[1 : len(releases)-1] {
+	for i, from := range releases[:len(releases)-1] {
+		if from.format == releases[i+1].format && !tier.Long.Selected() {
+			continue
+		}
 		rollingUpgrade(t, from, split)
-		rollingUpgrade(t, from, compact)
+		if from != oldestRelease {
+			rollingUpgrade(t, from, compact)
+		}
 	}
 }
 

@@ -69,6 +69,7 @@ func TestKeptCluster(t *testing.T) {
 // TestPlannedRestoreKeepsUsers changes users after the newest base, and then follows the guide.
 func TestPlannedRestoreKeepsUsers(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	c.set("COMPOSE_PROFILES", "backup")
@@ -115,6 +116,7 @@ func (c *composed) followBackupFinding() {
 // TestAutomaticCompaction checks that the variables reach the cluster and the profile single.
 func TestAutomaticCompaction(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "2s")

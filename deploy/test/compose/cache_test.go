@@ -9,6 +9,7 @@ import (
 // TestCacheVariables stops all members. The gateway must then serve the cached prefixes, and no other key.
 func TestCacheVariables(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.run("make", "compose")
 	c.run("sh", "-ec", "etcdctl put /a/key first; etcdctl put /b/key second; etcdctl put /other third")

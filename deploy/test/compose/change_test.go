@@ -25,6 +25,7 @@ var (
 // services that read the setting.
 func TestChanges(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.set("QUARTET_ENGINE_3", "")
 	c.change()
@@ -61,6 +62,7 @@ func TestChanges(t *testing.T) {
 // TestChangeToDefaultTimeout deletes the election timeout. The new gateways must not take the members' previous timeout.
 func TestChangeToDefaultTimeout(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.set("QUARTET_ELECTION_TIMEOUT", "2s")
 	c.change()
@@ -73,6 +75,7 @@ func TestChangeToDefaultTimeout(t *testing.T) {
 // TestChangesThatPause changes TLS, auth and the members at once, so the old balancer cannot obtain the status.
 func TestChangesThatPause(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.env = append(c.env, patientLogin)
 	c.change()
@@ -100,6 +103,7 @@ func TestChangesThatPause(t *testing.T) {
 // TestChangesBesideFaults runs the command on a cluster that already has a problem.
 func TestChangesBesideFaults(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.set("QUARTET_GATEWAYS", "3")
 	override := filepath.Join(c.root, "docker-compose.override.yml")

@@ -22,6 +22,7 @@ var (
 // numbers, except for those that show what has happened.
 func TestExperiments(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.run("deploy/docker/build.sh", c.image) // the clean-up expects this image
 	names := c.renameProject("quartet-lab", "quartet:lab")

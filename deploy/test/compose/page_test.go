@@ -41,6 +41,7 @@ var detours = [][2]string{
 // paths that are shared on a host. Between the blocks, it does what the text asks for.
 func TestGuideInOrder(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	r := newReader(t)
 	for _, heading := range r.readingOrder() {
 		t.Log(heading)

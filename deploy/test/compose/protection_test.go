@@ -11,6 +11,7 @@ import (
 // the same .env, which only its owner can read.
 func TestProtectedProfiles(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	c.copyClone()

@@ -17,6 +17,7 @@ import (
 // TestRecipes follows the guide's recipes for a cluster that is in use.
 func TestRecipes(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	for _, step := range []func(){

@@ -45,6 +45,7 @@ func TestRepairs(t *testing.T) {
 // peers cannot find.
 func TestRepairsCompact(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	args := "ARGS=" + strings.Join(compactMembers, " ")
 	c.run("make", "compose", args)
@@ -121,6 +122,7 @@ func (c *composed) interruptAt(text string) string {
 // TestChangeOfADependency changes a service of the user on which all members depend. Compose 2.26 would replace them with it.
 func TestChangeOfADependency(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	apply := func(port int) {
 		c.write(filepath.Join(c.root, "docker-compose.override.yml"), fmt.Sprintf(`services:

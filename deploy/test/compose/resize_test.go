@@ -18,6 +18,7 @@ const resizeValues = 100
 // TestResize grows and shrinks a cluster with auth while clients write. Only the old members' consensusd may restart.
 func TestResize(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.set("QUARTET_ROOT_PASSWORD", "change-me")
 	c.run("make", "compose")
@@ -53,6 +54,7 @@ func TestResize(t *testing.T) {
 // TestResizeAfterAStop covers the sizes that a running cluster does not pass through.
 func TestResizeAfterAStop(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.resize(5)
 	cl := c.client(c.addr(balancerPort))
@@ -72,6 +74,7 @@ func TestResizeAfterAStop(t *testing.T) {
 // TestResizeBesideFaults resizes with a member that is cut off, after an interrupted shrink, and with foreign volumes.
 func TestResizeBesideFaults(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.resize(3)
 	c.resize(5)
@@ -101,6 +104,7 @@ func TestResizeBesideFaults(t *testing.T) {
 // so the command must say how to set their data aside.
 func TestStartBesideLeftMembers(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.resize(5)
 	c.put(c.client(c.addr(balancerPort)), "first cluster")
@@ -123,6 +127,7 @@ func TestStartBesideLeftMembers(t *testing.T) {
 // TestShrinkKeepsMemberAtAnotherURL changes the peer URL of m5. The member must keep its containers and its data.
 func TestShrinkKeepsMemberAtAnotherURL(t *testing.T) {
 	tier.Compose.Require(t)
+	tier.Long.Require(t)
 	c := newClone(t)
 	c.resize(5)
 	list := c.run("etcdctl", "member", "list")

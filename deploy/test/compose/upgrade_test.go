@@ -42,10 +42,11 @@ func (r release) adapt(block string) string {
 }
 
 func fromBothReleases(t *testing.T, test func(*testing.T, release)) {
-	tier.Compose.Require(t)
-	for _, from := range []release{newestRelease, oldRelease} {
-		t.Run(from.version, func(t *testing.T) { test(t, from) })
-	}
+	t.Run(newestRelease.version, func(t *testing.T) { test(t, newestRelease) })
+	t.Run(oldRelease.version, func(t *testing.T) {
+		tier.Long.Require(t)
+		test(t, oldRelease)
+	})
 }
 
 // TestUpgradeProtected upgrades a restored cluster with auth, TLS, three gateways and a backup. The certificate must gain
@@ -80,6 +81,7 @@ func upgradeProtected(t *testing.T, from release) {
 
 // TestUpgradeInterrupted kills the command in each kind of step, and between the actions of one replacement.
 func TestUpgradeInterrupted(t *testing.T) {
+	tier.Long.Require(t)
 	c := newReleased(t, newestRelease)
 	c.compose("up", "--detach")
 	c.updateClone(newestRelease)
@@ -93,7 +95,10 @@ func TestUpgradeInterrupted(t *testing.T) {
 }
 
 // TestUpgradeCompact also checks that the peer ports end up on their own network.
-func TestUpgradeCompact(t *testing.T) { fromBothReleases(t, upgradeCompact) }
+func TestUpgradeCompact(t *testing.T) {
+	tier.Long.Require(t)
+	fromBothReleases(t, upgradeCompact)
+}
 
 func upgradeCompact(t *testing.T, from release) {
 	c := newReleased(t, from)
@@ -116,6 +121,7 @@ func upgradeCompact(t *testing.T, from release) {
 // TestUpgradeCompactWithNewCredentials enables TLS during an upgrade, so at first only the old containers have the right
 // credentials, and only the new image has the commands. After a change of the password, no running container has them.
 func TestUpgradeCompactWithNewCredentials(t *testing.T) {
+	tier.Long.Require(t)
 	c := newReleased(t, newestRelease)
 	c.set("QUARTET_ROOT_PASSWORD", "change-me")
 	c.compose(append([]string{"up", "--detach"}, compactMembers...)...)
@@ -140,6 +146,7 @@ func TestUpgradeCompactWithNewCredentials(t *testing.T) {
 // TestUpgradeStopsAtUnhealthyMember gives the stores a flag with which they cannot start. Only one member may get it,
 // even if the command is repeated. A gateway that Docker could not start before must not block the command.
 func TestUpgradeStopsAtUnhealthyMember(t *testing.T) {
+	tier.Long.Require(t)
 	c := newReleased(t, newestRelease)
 	c.compose("up", "--detach")
 	c.updateClone(newestRelease)

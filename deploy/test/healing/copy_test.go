@@ -11,7 +11,7 @@ import (
 )
 
 func TestCopyOfADataDirectoryLeavesTheLogUnchanged(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 1)
 	m := all[0]
 	wal, copied := filepath.Join(f.Dir(), "wal"), filepath.Join(f.Dir(), "copy")

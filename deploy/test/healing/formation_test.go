@@ -11,7 +11,7 @@ import (
 )
 
 func TestStateExistingNeverFormsACluster(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 4)
 	listEachOther(all[0])
 	listEachOther(all[1:]...)
@@ -35,14 +35,14 @@ func growWithOutdatedList(t *testing.T) (*fixture, []*member) {
 }
 
 func TestOutdatedListIsReported(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	_, all := growWithOutdatedList(t)
 	all[0].awaitLog("--initial-cluster")
 	all[0].awaitStatus("(?m)^WARNING")
 }
 
 func TestSecondClusterStopsServing(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	const written = "written to the wrong history"
 	f, all := growWithOutdatedList(t)
 	m1, others := all[0], all[1:]
@@ -74,7 +74,7 @@ func TestSecondClusterStopsServing(t *testing.T) {
 
 // TestForceFlagActsOnce leaves --force-new-cluster in the flags of a member that then loses its directory while it runs.
 func TestForceFlagActsOnce(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m1, m2 := all[0], all[1]
 	f.form(all, selfHeal)
@@ -99,7 +99,7 @@ func TestForceFlagActsOnce(t *testing.T) {
 
 // TestMembersWithAnotherTokenWait starts two members of a new cluster whose list has an address of a running cluster.
 func TestMembersWithAnotherTokenWait(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 5)
 	running, strangers := all[:3], all[3:]
 	listEachOther(running...)
@@ -122,7 +122,7 @@ func (m *member) mount(dir string) {
 }
 
 func TestLateVolumeEndsTheProcess(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		late   int
@@ -158,7 +158,7 @@ func TestLateVolumeEndsTheProcess(t *testing.T) {
 }
 
 func TestRunningMembersServeTheRestoredBackup(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	backup := t.TempDir()
 	f.form(all, selfHeal, "--restore-from", backup)

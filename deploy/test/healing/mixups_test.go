@@ -146,7 +146,7 @@ func (d deployment) outcome(row mixUp) outcome {
 }
 
 func TestMixedUpDirectories(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	for name, d := range map[string]deployment{
 		"compact":                   {members: 3},

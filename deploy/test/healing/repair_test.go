@@ -27,7 +27,7 @@ func (m *member) probe(path string) (int, error) {
 }
 
 func TestHealingMemberIsLiveButNotReady(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m1, m3 := all[0], all[2]
 	f.form(all, selfHeal, slowTransfer)
@@ -63,7 +63,7 @@ func TestHealingMemberIsLiveButNotReady(t *testing.T) {
 
 // TestIncompleteMemberCannotBeForced loses the quorum while m3 copies the data. Only the stopped m2 has the data.
 func TestIncompleteMemberCannotBeForced(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m1, m2, m3 := all[0], all[1], all[2]
 	f.form(all, selfHeal, slowTransfer)
@@ -105,7 +105,7 @@ func TestIncompleteMemberCannotBeForced(t *testing.T) {
 }
 
 func TestMemberRemovedWhileJoiningStaysOut(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 2)
 	m1, m2 := all[0], all[1]
 	listEachOther(m1)
@@ -125,7 +125,7 @@ func TestMemberRemovedWhileJoiningStaysOut(t *testing.T) {
 
 // TestDuplicateProcessDoesNotEvictAMember restarts m3 while another process has its name and its advertised peer URL.
 func TestDuplicateProcessDoesNotEvictAMember(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 4)
 	members, m1, m3, duplicate := all[:3], all[0], all[2], all[3]
 	listEachOther(members...)

@@ -26,7 +26,7 @@ func (m *member) servesOnlySerializable(want string) {
 }
 
 func TestExposedMemberStaysOutUntilItsDiskIsBack(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m1, m2, m3 := all[0], all[1], all[2]
 	f.form(all)
@@ -58,7 +58,7 @@ func TestExposedMemberStaysOutUntilItsDiskIsBack(t *testing.T) {
 }
 
 func TestMemberThatPeersCannotDialIsUnhealthy(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m3 := all[2]
 	f.form(all)
@@ -78,7 +78,7 @@ func TestMemberThatPeersCannotDialIsUnhealthy(t *testing.T) {
 
 // The cluster has grown since the snapshot, so the rolled-back member is a quorum by itself.
 func TestIntactMembersOutlastARolledBackFounder(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m1, m2, m3 := all[0], all[1], all[2]
 	listEachOther(m1)

@@ -78,7 +78,7 @@ func (m *member) allowOnly(values ...string) {
 }
 
 func TestMemberWithAbandonedEntriesReplacesItself(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	for name, how := range map[string]fork{
 		"lower term, ahead":  {0, 1},
@@ -105,7 +105,7 @@ func TestMemberWithAbandonedEntriesReplacesItself(t *testing.T) {
 }
 
 func TestMemberWithAbandonedEntriesExitsWithoutSelfHeal(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	f.abandon(all, fork{0, 1})
 	all[0].start()
@@ -117,7 +117,7 @@ func TestMemberWithAbandonedEntriesExitsWithoutSelfHeal(t *testing.T) {
 // TestAbandonedStoreCopiesAPeer gives a member a valid log and an abandoned store. Without its receipt, the store
 // cannot detect the rollback of the log, so only the store's position reveals the conflict.
 func TestAbandonedStoreCopiesAPeer(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f, all := plan(t, 3)
 	m1 := all[0]
 	rollBackLog := f.abandon(all, fork{0, 1})
@@ -132,7 +132,7 @@ func TestAbandonedStoreCopiesAPeer(t *testing.T) {
 
 // TestGatewayOutlivesRollback rolls all members back while one gateway keeps running, with abandoned values in its cache.
 func TestGatewayOutlivesRollback(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	f := newFixture(t, harness.Split)
 	survivor, restarted := f.connect("gatewayd-1", f.Endpoints()[0]), f.connect("gatewayd-2", f.Endpoints()[1])
 	survivor.put(key, original)

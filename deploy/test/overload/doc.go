@@ -11,8 +11,8 @@
 //
 // TestOrdinaryLoads runs a second table in the same way. There, the server must refuse and disconnect nobody.
 //
-// A subtest is named LOAD/TARGET/SHAPE. The test needs the permission to create a cgroup. QUARTET_BINARY names a program
-// to use instead of building one.
+// A subtest is named LOAD/TARGET/SHAPE. Without the group long, each load runs on only one target and in one shape.
+// The test needs the permission to create a cgroup. QUARTET_BINARY names a program to use instead of building one.
 //
-//	QUARTET_TESTS=overload go test ./deploy/test/overload -v -timeout 0 -run 'TestOverload/put-1MB/member/grpc'
+//	QUARTET_TESTS=overload,long go test ./deploy/test/overload -v -timeout 0 -run 'TestOverload/put-1MB/member/grpc'
 package overload

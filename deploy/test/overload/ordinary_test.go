@@ -50,22 +50,23 @@ type ordinaryRow struct {
 func TestOrdinaryLoads(t *testing.T) {
 	tier.Overload.Require(t)
 	binaries := harness.NewBinaries(t.TempDir())
-	for _, o := range ordinaryTable() {
-		for _, tg := range targets {
-			for _, sh := range ordinaryShapes {
-				t.Run(fmt.Sprintf("%s/%s/%s", o.name, tg.name, sh.name), func(t *testing.T) {
-					clients := o.direct
-					if sh.proxy {
-						clients = o.proxied
-					}
-					if tg.full { // the caches take a part of the two thirds
-						clients /= 2
-					}
-					r := newRun(t, binaries, row{loads: []load{o.load(clients)}, ordinary: true}, tg, sh)
-					r.execute()
-				})
-			}
+	var cells []cell
+	for _, tg := range targets {
+		for _, sh := range ordinaryShapes {
+			cells = append(cells, cell{tg, sh})
 		}
+	}
+	for i, o := range ordinaryTable() {
+		runCells(t, o.name, i, cells, func(t *testing.T, c cell) {
+			clients := o.direct
+			if c.shape.proxy {
+				clients = o.proxied
+			}
+			if c.target.full { // the caches take a part of the two thirds
+				clients /= 2
+			}
+			newRun(t, binaries, row{loads: []load{o.load(clients)}, ordinary: true}, c.target, c.shape).execute()
+		})
 	}
 	t.Run("agents/up-split/direct", func(t *testing.T) {
 		newRun(t, binaries, row{loads: []load{agents(1700)}, ordinary: true}, splitTarget, ordinaryShapes[0]).execute()

@@ -53,22 +53,35 @@ var shapes = []shape{
 	{name: "json-sockets", json: true, many: true, socket: true},
 }
 
+// cell is one way to run a row.
+type cell struct {
+	target target
+	shape  shape
+}
+
+// runCells runs a row in all of its cells if the group Long is selected, and otherwise in one. The row's index selects
+// that cell, so the rows together cover each target and each shape.
+func runCells(t *testing.T, name string, index int, cells []cell, test func(*testing.T, cell)) {
+	for i, c := range cells {
+		if i == index%len(cells) || tier.Long.Selected() {
+			t.Run(name+"/"+c.target.name+"/"+c.shape.name, func(t *testing.T) { test(t, c) })
+		}
+	}
+}
+
 func TestOverload(t *testing.T) {
 	tier.Overload.Require(t)
 	binaries := harness.NewBinaries(t.TempDir())
-	for _, row := range table() {
-		t.Run(row.name, func(t *testing.T) {
-			for _, tg := range targets {
-				t.Run(tg.name, func(t *testing.T) {
-					for _, sh := range shapes {
-						if !strings.Contains(sh.name, row.only) || (tg.full && !strings.HasSuffix(sh.name, "-conns")) {
-							continue
-						}
-						t.Run(sh.name, func(t *testing.T) { newRun(t, binaries, row, tg, sh).execute() })
-					}
-				})
+	for i, row := range table() {
+		var cells []cell
+		for _, tg := range targets {
+			for _, sh := range shapes {
+				if strings.Contains(sh.name, row.only) && (!tg.full || strings.HasSuffix(sh.name, "-conns")) {
+					cells = append(cells, cell{tg, sh})
+				}
 			}
-		})
+		}
+		runCells(t, row.name, i, cells, func(t *testing.T, c cell) { newRun(t, binaries, row, c.target, c.shape).execute() })
 	}
 }
 

@@ -57,7 +57,7 @@ func leaderOf(t *testing.T, s *scene) harness.Member {
 }
 
 func TestWipedMembersHeal(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
 		for _, m := range s.Members() {
 			must(t, s.wipe(m.Name, false))

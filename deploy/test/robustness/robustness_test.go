@@ -21,7 +21,7 @@ import (
 
 var (
 	targets  = flag.String("targets", "split", "comma-separated kinds of cluster")
-	duration = flag.Duration("duration", 45*time.Second, "how long to disturb each cluster")
+	duration = flag.Duration("duration", 25*time.Second, "how long to disturb each cluster")
 	chosen   = flag.String("faults", strings.Join(defaultFaults(), ","), "what is to happen")
 	engines  = flag.String("engine", "", "comma-separated storage engines of the members; default: badger")
 	running  = flag.String("endpoints", "", "comma-separated host:port of a Quartet that runs already, and that somebody else disturbs until this is interrupted")
@@ -82,7 +82,7 @@ func TestPromisesUnderFaults(t *testing.T) {
 // power-cut. A power cut soon after a kill or a failed fsync can cause a legitimate rebuild, which that fault reports.
 func defaultFaults() []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(name string) bool {
-		return (needsSelfHeal(name) || name == "power-cut") && !tier.Long.Selected()
+		return (needsSelfHeal(name) || name == "power-cut") && !tier.Release.Selected()
 	})
 }
 

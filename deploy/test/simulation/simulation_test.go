@@ -23,6 +23,8 @@ import (
 	"testing/synctest"
 	"time"
 	_ "unsafe" // for go:linkname
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var (
@@ -39,6 +41,8 @@ const (
 	logName, resultName       = "merged.log", "result.json"
 	// standstillMax is the real time after which a clock that does not move counts as a deadlock.
 	standstillMax = time.Minute
+	// releaseSeeds is the last seed that the group Release runs. The seeds up to it have each theme in both modes.
+	releaseSeeds = 32
 )
 
 // TestSimulation runs each seed in a process of its own, so that a panic or a deadlock is a finding like any other.
@@ -47,11 +51,15 @@ func TestSimulation(t *testing.T) {
 		simulate(t, seed, os.Getenv(dirVariable))
 	}
 	began := time.Now()
+	lastSeed := uint64(fixedSeeds)
+	if tier.Release.Selected() {
+		lastSeed = releaseSeeds
+	}
 	next := func(run uint64) (uint64, bool) {
 		if *lasts > 0 {
 			return cmp.Or(*onlySeed, randomSeed(t, *matching)), time.Since(began) < *lasts
 		}
-		return cmp.Or(*onlySeed, run), run == 1 || (*onlySeed == 0 && run <= fixedSeeds)
+		return cmp.Or(*onlySeed, run), run == 1 || (*onlySeed == 0 && run <= lastSeed)
 	}
 	campaign(t, os.Args[0], next, func(seed uint64, r Result, dir string) bool {
 		t.Errorf("seed %d: %s\nschedule:\n  %s\nlog: %s\nagain: go test ./deploy/test/simulation -seed %d -for 10m -timeout 0",

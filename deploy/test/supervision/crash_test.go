@@ -41,7 +41,7 @@ func TestSplitStartsWithoutItsTableAndWithAnIncompleteCA(t *testing.T) {
 }
 
 func TestKillDuringFirstStart(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	for name, argv := range map[string][]string{
 		"member":     member(members(t, 1, "https")[0], "--auto-tls", "--peer-auto-tls", "--listen-metrics-urls=unix://localhost:1"),
 		"up":         up(t),

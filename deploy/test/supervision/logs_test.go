@@ -27,13 +27,13 @@ func TestNormalLifecycleNotifiesAndLogsNoWarning(t *testing.T) {
 	}
 	t.Run("one member", func(t *testing.T) { runQuietly(t, 0, cluster(t, 1)...) })
 	t.Run("three members", func(t *testing.T) {
-		tier.Long.Require(t)
+		tier.Release.Require(t)
 		runQuietly(t, 0, cluster(t, 3)...)
 	})
 	t.Run("up", func(t *testing.T) { runQuietly(t, 0, up(t)) })
 	t.Run("up --split with one member", func(t *testing.T) { runQuietly(t, 5, up(t, "--split", "--members=1")) })
 	t.Run("up --split", func(t *testing.T) {
-		tier.Long.Require(t)
+		tier.Release.Require(t)
 		runQuietly(t, 13, up(t, "--split"))
 	})
 }

@@ -92,7 +92,7 @@ func (p *pods) expectAnonymousRead(i int, want error) {
 }
 
 func TestShrinkAndGrowWithKeptDirectories(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	const done, removed = "no members other than", "was removed from the cluster"
 	p := newPods(t, 5)
 	p.start(0, 4, withPassword, "--rejoin-token=a")
@@ -140,7 +140,7 @@ func TestShrinkAndGrowWithKeptDirectories(t *testing.T) {
 }
 
 func TestRootPasswordActsOnce(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	p := newPods(t, 3)
 	p.start(0, 2, withPassword)
 	p.expectAnonymousRead(0, rpctypes.ErrUserEmpty)
@@ -174,7 +174,7 @@ func TestRootPasswordActsOnce(t *testing.T) {
 
 // The existing user without a role is also what a kill between two steps leaves behind.
 func TestRootPasswordOnAnExistingCluster(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	p := newPods(t, 2)
 	p.start(0, 1)
 	p.awaitReady(0, 1)

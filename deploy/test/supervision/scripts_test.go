@@ -46,7 +46,7 @@ func startReady(t *testing.T, dir string, all [][]string, more ...string) (serve
 }
 
 func TestStoppedMemberKeepsItsClientURLs(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	dir, all := t.TempDir(), members(t, 3, "http")
 	servers := startReady(t, dir, all)
@@ -114,7 +114,7 @@ func TestClientURLsAreAnnouncedAsInEtcd(t *testing.T) {
 
 // A start script runs a member on trial, and keeps or replaces it according to one of three lines.
 func TestTrialStartLogsOneVerdict(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	const (
 		belongs = "established TCP streaming connection with remote peer"

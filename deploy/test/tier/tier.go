@@ -4,7 +4,7 @@
 //
 //	QUARTET_TESTS=slow,docs go test ./deploy/...
 //
-// CONTRIBUTING.md explains which script runs which group.
+// The file .ci/groups says which script runs which group.
 package tier
 
 import (
@@ -23,7 +23,9 @@ type Group string
 const (
 	// Slow tests need only Go, but take too long for every run.
 	Slow Group = "slow"
-	// Long tests need only Go, but take too long for continuous integration.
+	// Release tests take too long for continuous integration, and belong to the check of a release.
+	Release Group = "release"
+	// Long tests take too long for the check of a release. The group also selects all cases of a table that is otherwise sampled.
 	Long Group = "long"
 	// Large selects the sizes that the guarantees name, such as 1,000,000 keys, and the tests that have no smaller size.
 	Large Group = "large"
@@ -47,6 +49,8 @@ const (
 	Browser Group = "browser"
 	// Prometheus tests need Prometheus.
 	Prometheus Group = "prometheus"
+	// Install tests need root. They build a release of the last commit, and install it.
+	Install Group = "install"
 	// Seeded tests build the program with a known bug and check that the other tests find it.
 	Seeded Group = "seeded"
 )
