@@ -53,8 +53,7 @@ compacted. A client that watched the old cluster therefore gets an error and lis
 --replace, it continues above the replaced data too. With --bump-revision=0, the revisions and the
 history are those of the snapshot, as with etcdutl.
 
-Users, roles and permissions are restored. Anyone who has the file can create tokens for the new
-cluster, until auth is disabled and enabled again.`,
+Users, roles and permissions are restored. The new cluster signs its tokens with a new key.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var input io.Reader
