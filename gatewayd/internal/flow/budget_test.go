@@ -279,6 +279,31 @@ func TestStreamsReadAheadAsFarAsThereIsRoom(t *testing.T) {
 	})
 }
 
+func TestReadAheadLeavesRoomForCalls(t *testing.T) {
+	for name, test := range map[string]struct{ live, streams, streamBytes, want int64 }{
+		"streams up to their level":         {live: 16 * mib, streams: 16, streamBytes: 4 * mib, want: 48 * mib},
+		"a first stream beyond all levels":  {live: 170 * mib, streams: 1, streamBytes: 20 * mib, want: 48 * mib},
+		"a shortage that has another cause": {live: 200 * mib, streams: 1, streamBytes: 20 * mib, want: 24 * mib},
+		"ample memory":                      {live: 16 * mib, streams: 1, streamBytes: 4 * mib, want: 196 * mib},
+	} {
+		inProcess(t, test.live, func(t *testing.T, p *process) {
+			for range test.streams {
+				err := p.call(&intake{}, watch).ReadAhead(t.Context(), test.streamBytes)
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			proxy, admitted := &intake{}, int64(0)
+			for admitted < processBytes && p.open(t.Context(), proxy, pb.KV_Range_FullMethodName) == nil {
+				admitted += callBytes
+			}
+			if admitted != test.want {
+				t.Errorf("%s: calls of %d KiB were admitted, want %d KiB", name, admitted>>10, test.want>>10)
+			}
+		})
+	}
+}
+
 // A connection whose streams nothing ends shows both limits: the pacing stops at a few streams, and gives up slowly.
 func TestStreamsOfNetHTTPArePaced(t *testing.T) {
 	const streams = 300
