@@ -22,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/services/logid"
 )
@@ -50,6 +51,7 @@ type member struct {
 	addr    string
 	store   *store
 	gate    *gate
+	disk    filesys.FS // nil for the operating system's
 
 	server *inproc.Server
 	stop   func() error // nil while down
@@ -144,7 +146,7 @@ func (m *member) start() {
 	m.gate.shut.Store(false)
 	d, err := consensusd.New(m.cfg, consensusd.Deps{
 		Log:     slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelInfo})).With("name", m.addr),
-		Metrics: prometheus.NewRegistry(), Dialer: m.gate,
+		Metrics: prometheus.NewRegistry(), Dialer: m.gate, FS: m.disk,
 	})
 	if err != nil {
 		t.Fatal(err)

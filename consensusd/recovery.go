@@ -120,7 +120,7 @@ func (c *Consensusd) recover(ctx context.Context, cause error) error {
 		}
 		d := heal.Decide(e)
 		c.deps.Log.Debug("recovery decision", "fault", string(e.Fault), "action", d.Action.String())
-		reason, err := c.act(ctx, e, d)
+		reason, err := c.act(ctx, e, d, checkDirectory)
 		if reason == "" {
 			return err
 		}
@@ -169,8 +169,9 @@ func (c *Consensusd) backupExists(ctx context.Context) (bool, error) {
 	return c.deps.Backup.Exists(ctx)
 }
 
-// act carries out a decision. It returns a reason if the member must decide again.
-func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision) (reason string, err error) {
+// act carries out a decision. It returns a reason if the member must decide again. A full disk is such a reason only while
+// checkDirectory passes. A new log that was left behind would fail that check, and be reported as data from another volume.
+func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision, checkDirectory func() error) (reason string, err error) {
 	if c.deps.Owner != nil && (d.Action == heal.Form || d.Action == heal.Join) {
 		if err := c.deps.Owner.BeforeNewLog(); err != nil {
 			return "", err
@@ -199,9 +200,11 @@ func (c *Consensusd) act(ctx context.Context, e *heal.Evidence, d heal.Decision)
 		e.Admitted = true
 		return "the leader has admitted this member", nil
 	case heal.Join:
-		if err := bootstrap.Replace(c.logOptions(), d.Leader.Status, d.Row.Id, d.KeepLog); errors.Is(err, syscall.ENOSPC) {
+		err := bootstrap.Replace(c.logOptions(), d.Leader.Status, d.Row.Id, d.KeepLog)
+		if errors.Is(err, syscall.ENOSPC) && checkDirectory() == nil {
 			return "the disk has no space for a new Raft log: " + err.Error(), nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return "", fmt.Errorf("create a new Raft log: %w", err)
 		}
 		c.wasMember.Store(true)

@@ -6,12 +6,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/dial"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // healingCluster returns three self-healing voters whose stores have the payload "a", and one of the followers.
@@ -117,6 +120,42 @@ func TestMemberReplacesItself(t *testing.T) {
 }
 
 // The second fault rolls the directory back to the member's first ID.
+// fullDisk has no space for the files whose names contain a text.
+type fullDisk struct {
+	filesys.FS
+	text string
+}
+
+func (d fullDisk) OpenFile(path string, flag int) (filesys.File, error) {
+	if flag&os.O_CREATE != 0 && strings.Contains(filepath.Base(path), d.text) {
+		return nil, syscall.ENOSPC
+	}
+	return d.FS.OpenFile(path, flag)
+}
+
+// A member waits for the space for a log. Once the log exists, a failed write stops the member like any other.
+func TestDiskFillsWhileAMemberJoins(t *testing.T) {
+	_, m := healingCluster(t)
+	old := m.status().MemberId
+	m.kill()
+	m.empty()
+	m.disk = fullDisk{filesys.OS(), ".seg"}
+	m.start()
+	m.awaitReason("the disk has no space for a new Raft log")
+	m.halt()
+
+	m.disk = fullDisk{filesys.OS(), bootstrap.MarkerFile}
+	m.start()
+	if err := <-m.ended; !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("stopped with %q", err)
+	}
+	m.clear()
+
+	m.disk = nil
+	m.start()
+	m.awaitReplaced(old)
+}
+
 func TestThirdReplacementInADayIsRefused(t *testing.T) {
 	_, m := healingCluster(t)
 	for _, fault := range []func(){m.empty, m.save()} {
