@@ -337,12 +337,14 @@ func TestRunEndsWhenItStartedWithALeaderlessHistory(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, configured uint64 // the cluster of the first member that answers, and that of the Config
 		members           int    // the size of the cluster that has a leader; only its third member is at c3
+		answering         int    // the number of its members that answer
 		want              error
 	}{
-		"the same cluster":       {7, 0, 3, cluster.ErrReplaced},
-		"another cluster":        {8, 0, 3, cluster.ErrReplaced},
-		"the configured cluster": {8, 8, 3, context.DeadlineExceeded},
-		"an unrelated cluster":   {8, 0, 2, context.DeadlineExceeded},
+		"the same cluster":                      {7, 0, 3, 1, cluster.ErrReplaced},
+		"another cluster":                       {8, 0, 3, 1, cluster.ErrReplaced},
+		"the configured cluster":                {8, 8, 3, 2, context.DeadlineExceeded},
+		"an unrelated cluster":                  {8, 0, 2, 1, context.DeadlineExceeded},
+		"a cluster that has removed the member": {8, 0, 2, 2, cluster.ErrReplaced},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -356,9 +358,11 @@ func TestRunEndsWhenItStartedWithALeaderlessHistory(t *testing.T) {
 			ended := make(chan error, 1)
 			go func() { ended <- d.Run(ctx) }()
 			until(t, d, "the only member", func(v cluster.View) bool { return v.Epoch == 2 })
-			led := status(1, 4, 1)
-			led.Members = members[:c.members]
-			tell(t, f, "c1", led)
+			for _, member := range members[:c.answering] {
+				led := status(member.Id, 4, 1)
+				led.Members = members[:c.members]
+				tell(t, f, member.ConsensusAddress, led)
+			}
 			err := <-ended
 			if !errors.Is(err, c.want) {
 				t.Errorf("%s: Run returned %v, want %v", name, err, c.want)

@@ -157,14 +157,29 @@ func (m *merge) replaced() bool {
 	return false
 }
 
-// leadsInstead reports whether s, which may be nil, names a leader of the cluster that the daemon is meant for. A wrongly
-// restored member can have its own cluster ID, but it runs at an address that this cluster lists.
+// leadsInstead reports whether s, which may be nil, names a leader of the cluster that the daemon is meant for. The daemon
+// may follow a wrongly restored member, which has its own cluster ID. The cluster of s then lists that member's address.
+// After the member's removal, the cluster still runs at the addresses that the member lists.
 func (m *merge) leadsInstead(s *consensuspb.Status) bool {
 	isFollowed := func(member *consensuspb.Member) bool {
 		o := m.at[member.ConsensusAddress]
 		return o != nil && o.reachable
 	}
-	return s.GetLeader() != 0 && (s.ClusterId == m.clusterID || (!m.configured && slices.ContainsFunc(s.Members, isFollowed)))
+	if s.GetLeader() == 0 {
+		return false
+	}
+	return s.ClusterId == m.clusterID || (!m.configured && (slices.ContainsFunc(s.Members, isFollowed) || m.mostlyBelongsTo(s.ClusterId)))
+}
+
+// mostlyBelongsTo reports whether another cluster answers at the addresses of most members of the followed history.
+func (m *merge) mostlyBelongsTo(cluster uint64) bool {
+	members, taken := m.advanced().GetMembers(), 0
+	for _, member := range members {
+		if o := m.at[member.ConsensusAddress]; o != nil && o.other != nil && o.other.ClusterId == cluster {
+			taken++
+		}
+	}
+	return taken > len(members)/2
 }
 
 // follow starts observers for members that have none, and stops those of
