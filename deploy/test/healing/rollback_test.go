@@ -124,7 +124,9 @@ func TestAbandonedStoreCopiesAPeer(t *testing.T) {
 	rollBackLog()
 	f.must(os.Remove(f.glob(m1.dir, "store/*/RECEIPT")[0]))
 	all[1].forbidMembershipChanges()
-	m1.start()
+	// The gateway may load the abandoned store's users before the store finds the conflict. The gateway must then restart,
+	// which a member does by itself only with this flag.
+	m1.start(selfHeal)
 	m1.awaitLog("state transfer finished")
 	f.awaitHealthy(all, current)
 	f.glob(m1.dir, "store/*.kept-*")
