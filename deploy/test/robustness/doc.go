@@ -5,10 +5,10 @@
 //
 // Some faults have additional checks. A leader with a slow disk must lose its leadership. A process must
 // exit if its fsync fails. A full disk must cause writes to be rejected only while it is full. A power cut
-// must not cost a store its index. The fault power-cut runs with QUARTET_TESTS=long, or if -faults names it.
+// must not cost a store its index. The fault power-cut runs with QUARTET_TESTS=release, or if -faults names it.
 //
 // The faults wipe and damage destroy files of one member, which must repair itself while the clients of the
-// other members get no error. They run with QUARTET_TESTS=long, or if -faults names them. healing_test.go has
+// other members get no error. They run with QUARTET_TESTS=release, or if -faults names them. healing_test.go has
 // fixed sequences of these faults and of membership changes, under the same load and checks.
 //
 // Each member, each gateway and NATS runs on its own simulated machine (package machines), which allows
