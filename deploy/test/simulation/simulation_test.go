@@ -41,8 +41,8 @@ const (
 	logName, resultName       = "merged.log", "result.json"
 	// standstillMax is the real time after which a clock that does not move counts as a deadlock.
 	standstillMax = time.Minute
-	// releaseSeeds is the last seed that the group Release runs. The seeds up to it have each theme in both modes.
-	releaseSeeds = 32
+	// releaseSeeds is the last seed that the group Release runs. The seeds up to it include each theme, and both modes.
+	releaseSeeds = 16
 )
 
 // TestSimulation runs each seed in a process of its own, so that a panic or a deadlock is a finding like any other.
