@@ -35,6 +35,14 @@ func TestExposedMemberStaysOutUntilItsDiskIsBack(t *testing.T) {
 	m2.start()
 	m2.awaitValue(original)
 	m3.stop()
+	// A follower learns of acknowledgements only from the leader's next report, so the surviving member must lead.
+	m1.await("the leadership", func(ctx context.Context) error {
+		status, err := m1.client.Status(ctx, m1.endpoint)
+		if err == nil && status.Leader != status.Header.MemberId {
+			_, err = m2.client.MoveLeader(ctx, status.Header.MemberId)
+		}
+		return err
+	})
 	m1.put(key, current)
 	m1.put("later", current) // the leader now knows that m2 has the first put
 	m2.kill()
