@@ -100,42 +100,45 @@ if [[ $split_runs$compact_runs && $(dry_run | grep 'Network .* Removing') ]]; th
   fail "A network has changed, which needs a stopped cluster. Run this, and repeat the command: ${program[*]} --profile '*' down"
 fi
 
+# The trap belongs to a shell that only waits. Bash 5.2 cannot run a trap while it parses a command substitution.
 trap interrupted INT
-announce
-repair quartet "$gateway" "${backend[@]}" "${compact[@]}" "$single" "$backup" "$prefix"{ready,prometheus,grafana}
-# Some versions of Compose 2 replace all services that depend on a replaced one, so the last "up" must find the checks current.
-for service in "$prefix"check{,-members}; do quietly up Updating $(changed "$service"); done
-[[ ! $compact_runs ]] || update_compact
-[[ ! $split_runs ]] || update_split
-if [[ $upgrade ]]; then
-  started=$(containers "$gateway" "$backup")
-  [[ ! $split_runs ]] || await 'the containers pass their health checks' are_healthy $started
-  echo 'The cluster is upgraded.'
-  ! will_restart quartet || echo 'The balancer is unchanged. "make compose" replaces it, which cuts its connections once.'
-  exit
-fi
-! will_restart "$single" || { quietly run_once --no-deps "${prefix}check-members" && up Restarting "$single"; }
-# Docker cannot pass a published port to another container without closing it, so the balancer is last.
-! will_restart quartet || (up Replacing quartet) ||
-  fail 'The balancer is down, so clients cannot connect. Remove the cause, and repeat the command.'
+(
+  announce
+  repair quartet "$gateway" "${backend[@]}" "${compact[@]}" "$single" "$backup" "$prefix"{ready,prometheus,grafana}
+  # Some versions of Compose 2 replace all services that depend on a replaced one, so the last "up" must find the checks current.
+  for service in "$prefix"check{,-members}; do quietly up Updating $(changed "$service"); done
+  [[ ! $compact_runs ]] || update_compact
+  [[ ! $split_runs ]] || update_split
+  if [[ $upgrade ]]; then
+    started=$(containers "$gateway" "$backup")
+    [[ ! $split_runs ]] || await 'the containers pass their health checks' are_healthy $started
+    echo 'The cluster is upgraded.'
+    ! will_restart quartet || echo 'The balancer is unchanged. "make compose" replaces it, which cuts its connections once.'
+    exit
+  fi
+  ! will_restart "$single" || { quietly run_once --no-deps "${prefix}check-members" && up Restarting "$single"; }
+  # Docker cannot pass a published port to another container without closing it, so the balancer is last.
+  ! will_restart quartet || (up Replacing quartet) ||
+    fail 'The balancer is down, so clients cannot connect. Remove the cause, and repeat the command.'
 
-# "up" now restarts nothing that serves clients. It starts what is missing, and updates the remaining services.
-# With include.yml, it leaves the application's own services alone.
-[[ $# != 0 || ! $prefix ]] || set -- quartet-ready
-[[ $split_runs$compact_runs ]] || echo 'Starting the containers.'
-if [[ $split_runs$compact_runs && $* != *-recreate* ]] && would_restart_members; then
-  echo 'Note: Compose would now restart members together. This command prevents that, so other services may keep their old settings.'
-  set -- --no-recreate "$@"
-fi
-if ! output=$(compose up --detach "$@" 2>&1); then
-  [[ $(volumes) != *consensus-4* ]] || output+=$'\n\n'$(select_split && explain)
-  fail "$output" "The start failed. If no reason is shown above, run: ${program[*]} logs ${prefix}check-members ${prefix}probe"
-fi
+  # "up" now restarts nothing that serves clients. It starts what is missing, and updates the remaining services.
+  # With include.yml, it leaves the application's own services alone.
+  [[ $# != 0 || ! $prefix ]] || set -- quartet-ready
+  [[ $split_runs$compact_runs ]] || echo 'Starting the containers.'
+  if [[ $split_runs$compact_runs && $* != *-recreate* ]] && would_restart_members; then
+    echo 'Note: Compose would now restart members together. This command prevents that, so other services may keep their old settings.'
+    set -- --no-recreate "$@"
+  fi
+  if ! output=$(compose up --detach "$@" 2>&1); then
+    [[ $(volumes) != *consensus-4* ]] || output+=$'\n\n'$(select_split && explain)
+    fail "$output" "The start failed. If no reason is shown above, run: ${program[*]} logs ${prefix}check-members ${prefix}probe"
+  fi
 
-select_members "$single"
-finish 'The single member'
-select_members "${compact[@]}"
-finish 'The compact cluster'
-select_split
-[[ $split_runs || ! $(running quartet) ]] || resize
-finish 'The cluster' "$backup"
+  select_members "$single"
+  finish 'The single member'
+  select_members "${compact[@]}"
+  finish 'The compact cluster'
+  select_split
+  [[ $split_runs || ! $(running quartet) ]] || resize
+  finish 'The cluster' "$backup"
+)
