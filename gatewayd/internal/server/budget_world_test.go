@@ -81,6 +81,7 @@ type budgeted struct {
 	ports    atomic.Int64
 	other    atomic.Int64 // the memory of the process apart from its clients
 	metrics  *prometheus.Registry
+	traffic  *codec.Traffic
 
 	mu        sync.Mutex
 	revisions []*buspb.Revision // from revision 1
@@ -124,6 +125,7 @@ func (noMembers) Changed() <-chan struct{} { return nil }
 func (g *budgeted) start() {
 	log := slog.New(slog.DiscardHandler)
 	c := testConfig()
+	g.traffic = c.Codec.Traffic
 	g.metrics = prometheus.NewRegistry()
 	calls := rpc.NewMetrics(g.metrics, false)
 	c.Edge = rpc.New(rpc.Config{Directory: noMembers{}, Metrics: calls})

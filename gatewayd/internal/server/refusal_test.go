@@ -136,3 +136,23 @@ func TestRefusalsCloseNoConnectionThatIsInUse(t *testing.T) {
 		g.must(readUpTo(1))
 	})
 }
+
+// Compressed requests arrive long before their turns. If each were decompressed only to be refused, the garbage would outrun
+// the collector.
+func TestCompressedRequestsAreRefusedBeforeTheyAreDecompressed(t *testing.T) {
+	onPaths(t, map[string]path{"gzip": {gzip: true}}, func(t *testing.T, g *budgeted) {
+		const valueBytes = mib / 2
+		var l load
+		c := g.client()
+		l.start(100, func() error { return c.put("k", make([]byte, valueBytes)) })
+		g.checkLimit()
+		g.must(c.put("now", nil))
+		g.must(g.client().put("now", randomValue(100)))
+		close(g.release)
+		l.Wait()
+		decompressed := g.traffic.Received.Load() / valueBytes
+		if l.refused.Load() == 0 || l.failed.Load() > 0 || decompressed > l.succeeded.Load()+1 {
+			t.Errorf("%d requests were decompressed, %d served and %d refused", decompressed, l.succeeded.Load(), l.refused.Load())
+		}
+	})
+}
