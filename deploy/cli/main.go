@@ -38,6 +38,7 @@ func Main() {
 		fmt.Fprintln(os.Stderr, "quartet:", become(os.Args[1:]))
 		os.Exit(1)
 	}
+	limitCompressions()
 	root := command()
 	args := arguments(root, os.Args)
 	if asksForVersion(root, args) {

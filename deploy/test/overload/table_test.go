@@ -24,6 +24,8 @@ func table() []row {
 	largePuts := finite(1000, putOf(1e6))
 	gzipPuts := put.with(&pb.PutRequest{Key: []byte("upload"), Value: make([]byte, 1e6)})
 	gzipPuts.gzip = true
+	smallGzipPut := smallPut
+	smallGzipPut.gzip = true
 	smallPuts := finite(60_000, smallPut)
 	manyWatchers := idleWatchers(900, 3000)
 	manyWatchers.frozen = true // on a busy machine, some of these clients read less than 16 KiB in 5 s
@@ -80,6 +82,7 @@ func table() []row {
 		{name: "watchers-at-a-full-server", only: "grpc-streams", loads: []load{
 			gradual(idleWatchers(20_000, 1), 0), gradual(stalledInHistory(24, 256<<10, 1), 20*time.Second),
 		}},
+		{name: "put-small-gzip", loads: one(finite(60_000, smallGzipPut)), only: "grpc"},
 	}
 }
 

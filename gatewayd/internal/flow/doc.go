@@ -88,6 +88,7 @@
 //
 // After the handler:
 //
+//	a slot to compress the response           cli.limitedCompressor       none
 //	the client, which reads the response      gRPC, net/http              none; 5 s without progress while memory is short
 //
 // Without a quorum, writes and linearizable reads wait for a leader until the request timeout, as in etcd. A gateway that
