@@ -20,6 +20,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/gzip"
 
 	"github.com/quartet-kv/quartet/deploy/etcdflags"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -38,7 +40,7 @@ func Main() {
 		fmt.Fprintln(os.Stderr, "quartet:", become(os.Args[1:]))
 		os.Exit(1)
 	}
-	limitCompressions()
+	encoding.RegisterCompressor(newLimitedCompressor(encoding.GetCompressor(gzip.Name)))
 	root := command()
 	args := arguments(root, os.Args)
 	if asksForVersion(root, args) {

@@ -143,11 +143,12 @@ func TestCompressedRequestsAreRefusedBeforeTheyAreDecompressed(t *testing.T) {
 	onPaths(t, map[string]path{"gzip": {gzip: true}}, func(t *testing.T, g *budgeted) {
 		const valueBytes = mib / 2
 		var l load
-		c := g.client()
-		l.start(100, func() error { return c.put("k", make([]byte, valueBytes)) })
+		for range 60 {
+			c := g.client()
+			l.start(1, func() error { return c.put("k", make([]byte, valueBytes)) })
+		}
 		g.checkLimit()
-		g.must(c.put("now", nil))
-		g.must(g.client().put("now", randomValue(100)))
+		g.must(g.client().put("now", randomValue(8<<10))) // a lone call
 		close(g.release)
 		l.Wait()
 		decompressed := g.traffic.Received.Load() / valueBytes
