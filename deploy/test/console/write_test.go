@@ -38,6 +38,7 @@ type editor struct {
 func TestWrites(t *testing.T) {
 	tier.Browser.Require(t)
 	e := startEditor(t)
+	e.keepRefreshInPlace()
 	e.createAndChange()
 	e.resolveConflicts()
 	e.editJSON()
@@ -101,6 +102,20 @@ func (e *editor) keepsText(want string) {
 	got := run(e.page, chromedp.Evaluate[string]("document.querySelector('dialog[open] textarea').value"))
 	if got != want {
 		e.t.Fatalf("the editor has %q, want %q", got, want)
+	}
+}
+
+// keepRefreshInPlace checks that "New key", which appears when the user's rights have loaded, takes no click from "Refresh".
+func (e *editor) keepRefreshInPlace() {
+	e.sees("#create", "New key")
+	const buttonUnderPointer = `(() => {
+		create.hidden = true
+		const { x, y, width, height } = refresh.getBoundingClientRect()
+		create.hidden = false
+		return document.elementFromPoint(x + width / 2, y + height / 2).id
+	})()`
+	if got := run(e.page, chromedp.Evaluate[string](buttonUnderPointer)); got != "refresh" {
+		e.t.Fatalf("#%s has taken the place of #refresh", got)
 	}
 }
 

@@ -47,7 +47,7 @@ export function keysView(root, params, signal) {
   root.append(
     heading('Keys', breadcrumbs(prefix, prefix => address('keys', { prefix })),
       searchForm(prefix ? 'Search this prefix' : 'Search all keys', search, search => address('keys', { prefix, search })),
-      el('button#refresh', { onclick: refresh }, 'Refresh'), create),
+      create, el('button#refresh', { onclick: refresh }, 'Refresh')), // Refresh is last, so it stays in place when create appears
     written,
     el('div#browser', list, details, eventsCard(prefix, signal)))
   show()
