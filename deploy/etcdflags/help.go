@@ -51,7 +51,7 @@ var topics = []struct {
 		{"quota-backend-bytes", "0", "size of keys and their history at which the NOSPACE alarm is raised, in bytes; 0 or less disables the quota"},
 		{"auto-compaction-mode", "periodic", "periodic keeps history by age, revision by number of revisions"},
 		{"auto-compaction-retention", "0", "history to keep: hours or a duration such as 30m (periodic), or a number of revisions; 0 disables automatic compaction"},
-		{"corrupt-check-time", "0s", "interval between comparisons of a hash of all keys with other members; 0 disables them"},
+		{"corrupt-check-time", "24h", "interval between comparisons of a hash of all keys with other members; 0 disables them"},
 	}},
 	{"Memory", "memory-budget engine-profile keyspace-bytes batch-bytes-max outcome-bytes-max ring-bytes-max cache-bytes " +
 		"watch-ring-bytes unsent-bytes entry-cache-bytes uncommitted-bytes-max inflight-bytes-max", nil},
