@@ -36,9 +36,14 @@ var clientVariables = map[string]string{
 	"endpoints": "QUARTET_ENDPOINTS", "cacert": "QUARTET_CACERT", "cert": "QUARTET_CERT", "key": "QUARTET_KEY", "user": "QUARTET_USER",
 }
 
+// hasDefaultEndpoint is the annotation by which checkDefaultEndpoint recognizes the --endpoints of clientFlags.
+const hasDefaultEndpoint = "default-endpoint"
+
+// addClientFlags adds the flags with which a command reaches a cluster.
 func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	f := &clientFlags{}
-	fs.StringSliceVar(&f.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "comma-separated client addresses of the cluster")
+	fs.StringSliceVar(&f.endpoints, "endpoints", []string{defaultEndpoint}, "comma-separated client addresses of the cluster")
+	_ = fs.SetAnnotation("endpoints", hasDefaultEndpoint, []string{defaultEndpoint}) // the flag exists
 	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "CA certificates that the server's certificate is verified against")
 	fs.StringVar(&f.tls.CertFile, "cert", "", "client certificate for TLS")
 	fs.StringVar(&f.tls.KeyFile, "key", "", "private key of --cert")

@@ -119,6 +119,7 @@ func exitCode(cmd *cobra.Command, err error) int {
 	return 1
 }
 
+// command returns the root command with all its subcommands.
 func command() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "quartet",
@@ -131,7 +132,13 @@ To replace an etcd member, run "quartet member" with etcd's flags.`,
 		SilenceErrors: true,
 		Version:       versionText(),
 
-		PersistentPreRunE: promptForPassword,
+		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			err := checkDefaultEndpoint(cmd, args)
+			if err != nil {
+				return err
+			}
+			return promptForPassword(cmd, args)
+		},
 	}
 	addCommands(root)
 	addExamples(root)
