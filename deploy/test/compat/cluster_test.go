@@ -88,13 +88,20 @@ func (c *cluster) stop(t *testing.T) {
 	}
 }
 
-// kill sends SIGKILL to all processes before it waits for any of them.
+// kill kills all processes of the cluster.
 func (c *cluster) kill(t *testing.T) {
 	t.Helper()
-	for _, p := range c.processes() {
+	killAll(t, c.processes())
+}
+
+// killAll sends SIGKILL to all running processes before it waits for any of them.
+func killAll(t *testing.T, processes []*process) {
+	t.Helper()
+	processes = slices.DeleteFunc(slices.Clone(processes), func(p *process) bool { return p.cmd == nil })
+	for _, p := range processes {
 		must(t, p.cmd.Process.Kill())
 	}
-	for _, p := range c.processes() {
+	for _, p := range processes {
 		p.wait(t)
 	}
 }
@@ -133,10 +140,15 @@ func (c *cluster) eventually(t *testing.T, what string, attempt func(context.Con
 }
 
 // login returns a client of the first member that is authenticated as a user of the fixtures.
-func (c *cluster) login(t *testing.T, user string) (client *clientv3.Client) {
+func (c *cluster) login(t *testing.T, user string) *clientv3.Client {
+	t.Helper()
+	return c.loginAt(t, c.members[0], user)
+}
+
+func (c *cluster) loginAt(t *testing.T, m *member, user string) (client *clientv3.Client) {
 	t.Helper()
 	c.eventually(t, "the login of "+user, func(context.Context) (err error) {
-		config := clientConfig(c.members[0].endpoint)
+		config := clientConfig(m.endpoint)
 		config.Username, config.Password = user, password(user)
 		client, err = clientv3.New(config)
 		return err

@@ -16,9 +16,16 @@ import (
 // detail of the storage format, and none that depends on time.
 type contents []string
 
-func readContents(t *testing.T, c *cluster) (all contents) {
+// readContents reads the contents at the first member.
+func readContents(t *testing.T, c *cluster) contents {
 	t.Helper()
-	root, alice := c.login(t, "root"), c.login(t, "alice")
+	return readContentsAt(t, c, c.members[0])
+}
+
+func readContentsAt(t *testing.T, c *cluster, m *member) (all contents) {
+	t.Helper()
+	root := c.loginAt(t, m, "root")
+	alice := c.loginAt(t, m, "alice")
 	c.eventually(t, "the contents of the cluster", func(ctx context.Context) error {
 		all = nil
 		return errors.Join(all.readCluster(ctx, root), all.readKeys(ctx, root), all.readLeases(ctx, root), all.readAuth(ctx, root, alice))

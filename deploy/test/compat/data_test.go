@@ -3,6 +3,7 @@ package compat
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,8 +13,8 @@ import (
 )
 
 // fixture is the path of an archive without its extension. The expected contents are in a file
-// beside the archive. The base name is MODE-ENGINE, optionally followed by -killed, -dictionary,
-// -snapshot, -backup or -encrypted-backup.
+// beside the archive. The base name is MODE-ENGINE, optionally followed by -killed, -three-killed,
+// -dictionary, -snapshot, -backup or -encrypted-backup.
 type fixture string
 
 const archiveExtension = ".tar.gz"
@@ -50,9 +51,14 @@ const (
 	identityFile = "backup.key" // a private key that the recorder generates for one fixture
 )
 
+// layout returns the cluster that the fixture's name describes.
 func (f fixture) layout() layout {
 	parts := strings.Split(filepath.Base(string(f)), "-")
-	return layout{mode: parts[0], engine: parts[1], size: 1, portable: true}
+	l := layout{mode: parts[0], engine: parts[1], size: 1, portable: true}
+	if slices.Contains(parts, "three") {
+		l.size = 3
+	}
+	return l
 }
 
 // extract returns a cluster on a copy of the fixture, and starts nothing.
@@ -105,7 +111,9 @@ func checkFixtures(t *testing.T, ofCompact bool) {
 			t.Parallel()
 			program := presentProgram(t)
 			c := f.open(t, program)
-			readContents(t, c).requireEqual(t, "from the recorded contents", readLines(t, f.expected()))
+			for _, m := range c.members {
+				readContentsAt(t, c, m).requireEqual(t, "at "+m.name+" from the recorded contents", readLines(t, f.expected()))
+			}
 
 			writeAfterOpen(t, c)
 			before := readContents(t, c)

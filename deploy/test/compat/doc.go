@@ -1,4 +1,4 @@
-// Package compat tests that this build is compatible with releases 0.1.0 to 0.8.0.
+// Package compat tests that this build is compatible with releases 0.1.0 to 0.9.0.
 //
 //	TestData                    opens data directories, snapshots and backups that the releases wrote
 //	TestDataOfOtherModes        does so for the split mode and for "quartet up"
@@ -25,7 +25,7 @@
 // Each directory in testdata was recorded from the program of one commit, which the recorder
 // builds from the Git history. The recorder needs GNU tar.
 //
-//	go test ./deploy/test/compat -run TestRecord -record=0.8.0 -commit=808b5696
+//	go test ./deploy/test/compat -run TestRecord -record=0.9.0 -commit=6cac1ed9
 //
 // The tests read every directory in testdata. After a release or a change of the data format,
 // record a new directory and keep the old ones. Do not edit recorded files to make a test pass.

@@ -23,8 +23,7 @@ type layout struct {
 	mode   string
 	engine string // empty selects Badger
 	size   int    // number of initial members
-	// portable keeps TCP ports out of the data directory, so that another run can open it. It
-	// requires a size of 1.
+	// portable keeps TCP ports out of the data directory, so that another run can open it.
 	portable bool
 }
 
@@ -70,6 +69,11 @@ func (c *cluster) addMember(t *testing.T) *member {
 	m := &member{name: fmt.Sprint("m", len(c.members)+1), endpoint: freeAddress(t), consensus: freeAddress(t)}
 	m.peerURL = "http://" + m.consensus
 	switch {
+	case c.portable && c.size > 1: // the peers meet at sockets in their working directory
+		m.peerURL = "unix://c" + m.name
+		m.consensus = "unix:c" + m.name
+		m.store = "unix:s" + m.name
+		m.lease = "unix:l" + m.name
 	case c.mode != split:
 		m.store, m.lease = m.consensus, m.consensus
 	case c.portable:
@@ -77,7 +81,7 @@ func (c *cluster) addMember(t *testing.T) *member {
 	default:
 		m.store, m.lease = freeAddress(t), freeAddress(t)
 	}
-	if c.portable {
+	if c.portable && c.size == 1 {
 		m.peerURL = "http://127.0.0.1:0" // a single member has no peer that would dial it
 	}
 	var err error
@@ -115,10 +119,14 @@ func (c *cluster) planProcesses(t *testing.T, m *member, join bool) {
 		if join {
 			state = "existing"
 		}
+		listenPeer := m.peerURL
+		if c.portable && c.size == 1 {
+			listenPeer = "http://" + m.consensus
+		}
 		m.http["member"] = m.endpoint
 		add(m.name, "member", "--name="+m.name, data, "--engine="+c.engine,
 			"--listen-client-urls=http://"+m.endpoint, "--advertise-client-urls=http://"+m.endpoint,
-			"--listen-peer-urls=http://"+m.consensus, "--initial-advertise-peer-urls="+m.peerURL,
+			"--listen-peer-urls="+listenPeer, "--initial-advertise-peer-urls="+m.peerURL,
 			"--initial-cluster="+strings.Join(peers, ","), "--initial-cluster-state="+state,
 			"--heartbeat-interval=50", "--election-timeout=500", "--snapshot-catchup-entries=10",
 			"--corrupt-check-time=200ms", "--bcrypt-cost=4", "--enable-pprof", "--metrics=extensive",

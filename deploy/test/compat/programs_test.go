@@ -32,7 +32,8 @@ var (
 	release6 = &release{name: "0.6.0", commit: "8c3e2e56", format: 3, transferDone: "state transfer finished"}
 	release7 = &release{name: "0.7.0", commit: "c7c40d71", format: 3, transferDone: "state transfer finished"}
 	release8 = &release{name: "0.8.0", commit: "808b5696", format: 3, transferDone: "state transfer finished"}
-	releases = []*release{release1, release2, release3, release4, release5, release6, release7, release8} // oldest first
+	release9 = &release{name: "0.9.0", commit: "6cac1ed9", format: 3, transferDone: "state transfer finished"}
+	releases = []*release{release1, release2, release3, release4, release5, release6, release7, release8, release9} // oldest first
 
 	oldestRelease, newestRelease = releases[0], releases[len(releases)-1]
 )

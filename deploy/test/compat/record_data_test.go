@@ -28,7 +28,7 @@ func recordData(t *testing.T, program, source, dir string) {
 	for _, name := range []string{
 		"compact-badger", "compact-pebble", "split-badger", "split-pebble", "up-badger",
 		"compact-badger-killed", "split-pebble-killed", "compact-badger-snapshot", "compact-badger-backup",
-		"compact-badger-encrypted-backup", "compact-badger-dictionary",
+		"compact-badger-encrypted-backup", "compact-badger-dictionary", "compact-badger-three-killed", "split-badger-three-killed",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -255,6 +255,9 @@ func raiseAlarm(t *testing.T, root *clientv3.Client) {
 
 // killDuringWrites kills the cluster while several clients write. It returns the beginning of the
 // line of each acknowledged write.
+//
+// Of three members, the last dies during the writes, and the other two after further writes. Their logs then end in the
+// same entry. Otherwise the contents would depend on which member wins the next election.
 func killDuringWrites(t *testing.T, c *cluster, root *clientv3.Client) (lines contents) {
 	t.Helper()
 	l := startLoad(t, 0, slices.Repeat([]*clientv3.Client{root}, 8))
@@ -264,6 +267,13 @@ func killDuringWrites(t *testing.T, c *cluster, root *clientv3.Client) (lines co
 		}
 		return nil
 	})
+	if c.size > 1 {
+		killAll(t, c.members[c.size-1].processes)
+		l.waitWrites(t, c, 0)
+		l.stop()
+		apply(t, root, clientv3.OpPut("last", "acknowledged by two of three members"))
+		lines.add(`key "last"=`)
+	}
 	c.kill(t)
 	l.stop()
 	for key, revision := range l.acknowledged() {
