@@ -15,7 +15,7 @@ import (
 )
 
 // Release is what people call this build.
-var Release = "0.9.0"
+var Release = "0.10.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
 var (
