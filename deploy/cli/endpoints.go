@@ -13,8 +13,6 @@ import (
 	"strings"
 	"time"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/diagnosis"
 )
@@ -25,21 +23,6 @@ const (
 	// clockDifferenceMax is more than a second, which is as fine as HTTP tells it.
 	clockDifferenceMax = 3 * time.Second
 )
-
-// answering is the first endpoint that answers.
-func answering(ctx context.Context, client *clientv3.Client) (string, error) {
-	var failed error
-	for _, endpoint := range client.Endpoints() {
-		asked, cancel := context.WithTimeout(ctx, endpointWithin)
-		_, err := client.Status(asked, endpoint)
-		cancel()
-		if err == nil {
-			return endpoint, nil
-		}
-		failed = errors.Join(failed, fmt.Errorf("%s: %w", endpoint, withRemedy(err)))
-	}
-	return "", failed
-}
 
 // remedyNoLeader is the next step if an endpoint reaches no leader, and no other endpoint shows why.
 const remedyNoLeader = "other members may be serving: run quartet status with the endpoints of all members, " +

@@ -2,7 +2,11 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"slices"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
@@ -10,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/snapshot"
 
 	"github.com/quartet-kv/quartet/deploy/bar"
@@ -28,39 +33,73 @@ func snapshotCommand() *cobra.Command {
 
 func snapshotSave() *cobra.Command {
 	var flags *clientFlags
+	var acceptStale bool
 	cmd := &cobra.Command{
 		Use:   "save FILE",
-		Short: "Save a snapshot from the first reachable endpoint to a file",
-		Args:  cobra.ExactArgs(1),
+		Short: "Save a snapshot with every acknowledged write to a file",
+		Long: `Saves a snapshot that has every write that was acknowledged before the command began. The command
+uses the first endpoint that can confirm this with a quorum, and fails if there is none.`,
+		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := flags.config()
 			if err != nil {
 				return err
 			}
-			client, err := flags.connect()
-			if err != nil {
-				return err
+			var failures []error
+			for _, endpoint := range c.Endpoints {
+				err := saveSnapshot(cmd.Context(), c, endpoint, args[0], acceptStale, cmd.ErrOrStderr())
+				if err == nil {
+					fmt.Fprintln(cmd.OutOrStdout(), "Snapshot saved at", args[0])
+					return nil
+				}
+				if _, local := errors.AsType[*fs.PathError](err); local {
+					return err
+				}
+				failures = append(failures, fmt.Errorf("%s: %w", endpoint, withRemedy(err)))
 			}
-			defer client.Close()
-			endpoint, err := answering(cmd.Context(), client)
-			if err != nil {
-				return err
+			if !acceptStale {
+				failures = append(failures, errNoCurrentSnapshot)
 			}
-			c.Endpoints = []string{endpoint} // a snapshot is one member's
-			b := bar.New(cmd.ErrOrStderr())
-			b.Report("waiting for the member to create the snapshot", 0, 0)
-			c.DialOptions = append(c.DialOptions, grpc.WithChainStreamInterceptor(reportDownload(b)))
-			_, err = snapshot.SaveWithVersion(cmd.Context(), zap.NewNop(), c, args[0])
-			b.Clear()
-			if err != nil {
-				return err
-			}
-			fmt.Fprintln(cmd.OutOrStdout(), "Snapshot saved at", args[0])
-			return nil
+			return errors.Join(failures...)
 		},
 	}
 	flags = addClientFlags(cmd.Flags())
+	cmd.Flags().BoolVar(&acceptStale, "accept-stale", false, "save the data of the first endpoint that responds, even without a quorum; acknowledged writes may be missing")
 	return cmd
+}
+
+var errNoCurrentSnapshot = errors.New("no endpoint has sent a snapshot with every acknowledged write; to rescue the data of a member " +
+	`without a quorum, add --accept-stale, or stop the member and run "quartet store snapshot"`)
+
+// saveSnapshot saves the snapshot of one endpoint at path. After an error, path is unchanged.
+func saveSnapshot(ctx context.Context, c clientv3.Config, endpoint, path string, acceptStale bool, messages io.Writer) error {
+	c.Endpoints = []string{endpoint}
+	client, err := dialCluster(c)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	probe, cancel := context.WithTimeout(ctx, endpointWithin)
+	defer cancel()
+	if _, err := client.Status(probe, endpoint); err != nil {
+		return err
+	}
+	if !acceptStale {
+		// After a linearizable read, a member of etcd has applied every acknowledged write. A gateway may read from any
+		// store, but it waits for its member's store before a snapshot, and fails instead if the required leader is lost.
+		read, cancel := context.WithTimeout(ctx, askMax)
+		defer cancel()
+		if _, err := client.Get(read, "\x00", clientv3.WithCountOnly()); err != nil {
+			return err
+		}
+		ctx = clientv3.WithRequireLeader(ctx)
+	}
+	b := bar.New(messages)
+	defer b.Clear()
+	b.Report("waiting for the member to create the snapshot", 0, 0)
+	c.DialOptions = append(slices.Clip(c.DialOptions), grpc.WithChainStreamInterceptor(reportDownload(b)))
+	_, err = snapshot.SaveWithVersion(ctx, zap.NewNop(), c, path)
+	return err
 }
 
 // reportDownload shows how far a snapshot has come. Its messages say how much remains,

@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/progress"
@@ -23,8 +24,8 @@ import (
 )
 
 // Snapshot saves a snapshot at path and verifies it. The endpoint "" selects any healthy endpoint.
-// The position is that of the file's last revision. If the download or the verification fails, path
-// is unchanged. The download uses the temporary file path + ".part".
+// The snapshot has every write that was acknowledged before the call, and the position is that of its last revision.
+// If the download or the verification fails, path is unchanged. The download uses the temporary file path + ".part".
 func (s *Source) Snapshot(ctx context.Context, endpoint, path string, report progress.Func) (position Position, err error) {
 	part := path + ".part"
 	defer os.Remove(part)
@@ -94,7 +95,7 @@ func (m *member) download(ctx context.Context, file io.Writer, report progress.F
 	defer cancel(nil)
 	idle := time.AfterFunc(m.limits.bulk, func() { cancel(fmt.Errorf("the source sent no data for %v", m.limits.bulk)) })
 	defer idle.Stop()
-	rpc, err := pb.NewMaintenanceClient(m.conn).Snapshot(ctx, &pb.SnapshotRequest{})
+	rpc, err := pb.NewMaintenanceClient(m.conn).Snapshot(clientv3.WithRequireLeader(ctx), &pb.SnapshotRequest{})
 	if err != nil {
 		return rpctypes.Error(err)
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -17,7 +19,7 @@ const catchUpPause = 10 * time.Millisecond
 // It compares log positions, because changes of leases, users and roles create no revision.
 //
 // It does not wait for a store that serves no requests. It does not wait without a reachable leader either, because
-// the store's data may then be all that is left of the cluster.
+// the store's data may then be all that is left of the cluster. A caller that requires a leader gets an error instead.
 func (s *Server) catchUp(ctx context.Context) error {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
@@ -37,6 +39,9 @@ func (s *Server) catchUp(ctx context.Context) error {
 		if err := clock.Sleep(limited, catchUpPause); err != nil {
 			return rpc.ReadError(ctx, err)
 		}
+	}
+	if rpc.RequiresLeader(ctx) {
+		return rpctypes.ErrGRPCNoLeader
 	}
 	return nil
 }

@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
@@ -58,23 +61,29 @@ func (c *laggingCluster) Wait(ctx context.Context) (logid.ID, logid.Term, error)
 
 func TestCatchUpWaitsForEntriesWithoutRevision(t *testing.T) {
 	for name, c := range map[string]struct {
-		cluster  laggingCluster
-		wantWait time.Duration
-		wantErr  bool
+		cluster       laggingCluster
+		requireLeader bool
+		wantWait      time.Duration
+		wantErr       bool
 	}{
-		"current store":         {cluster: laggingCluster{leaderLost: never}},
-		"lagging store":         {cluster: laggingCluster{applied: time.Second, leaderLost: never}, wantWait: time.Second},
-		"stuck store":           {cluster: laggingCluster{applied: never, leaderLost: never}, wantWait: requestTimeout, wantErr: true},
-		"fenced store":          {cluster: laggingCluster{applied: never, leaderLost: never, fenced: "corrupt"}},
-		"no leader":             {cluster: laggingCluster{applied: never, noQuorum: true}},
-		"leader steps down":     {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, wantWait: askMax + catchUpPause},
-		"no read index in time": {cluster: laggingCluster{leaderLost: never, noQuorum: true}, wantWait: requestTimeout, wantErr: true},
+		"current store":              {cluster: laggingCluster{leaderLost: never}},
+		"lagging store":              {cluster: laggingCluster{applied: time.Second, leaderLost: never}, wantWait: time.Second},
+		"stuck store":                {cluster: laggingCluster{applied: never, leaderLost: never}, wantWait: requestTimeout, wantErr: true},
+		"fenced store":               {cluster: laggingCluster{applied: never, leaderLost: never, fenced: "corrupt"}},
+		"no leader":                  {cluster: laggingCluster{applied: never, noQuorum: true}},
+		"required leader steps down": {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, requireLeader: true, wantWait: askMax + catchUpPause, wantErr: true},
+		"leader steps down":          {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, wantWait: askMax + catchUpPause},
+		"no read index in time":      {cluster: laggingCluster{leaderLost: never, noQuorum: true}, wantWait: requestTimeout, wantErr: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c.cluster.start = time.Now()
 				edge := rpc.New(rpc.Config{Directory: &c.cluster, RequestTimeout: requestTimeout, Metrics: rpc.NewMetrics(nil, false)})
-				err := New(Deps{Edge: edge, Directory: &c.cluster, LeaderIndex: &c.cluster}).catchUp(t.Context())
+				ctx := t.Context()
+				if c.requireLeader {
+					ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
+				}
+				err := New(Deps{Edge: edge, Directory: &c.cluster, LeaderIndex: &c.cluster}).catchUp(ctx)
 				if waited := time.Since(c.cluster.start); waited != c.wantWait || (err != nil) != c.wantErr {
 					t.Errorf("catchUp returned %v after %v; want an error: %t, after %v", err, waited, c.wantErr, c.wantWait)
 				}
