@@ -27,6 +27,7 @@ type backupRestoreOptions struct {
 	point                         backup.Point
 	from, toTime, output, tempDir string
 	identityFile                  string
+	identities                    backup.Identities // set by plan
 	undo                          undoOptions
 }
 
@@ -52,6 +53,7 @@ revision is bumped only if --bump-revision is given.
 
 With --prefix and --into, the command makes one prefix of a running cluster equal to its state at the
 point, with ordinary writes. It keeps and reports concurrent writes. --dry-run lists the difference.
+Without --force, it writes only if the backup holds that cluster's current state.
 
 If a file that the restore needs is corrupt or missing, the command names the file and creates nothing.`,
 		Args: cobra.NoArgs,
@@ -183,6 +185,7 @@ func (o *backupRestoreOptions) plan(ctx context.Context, messages io.Writer) (*b
 	if err != nil {
 		return nil, err
 	}
+	o.identities = identities
 	plan.Identities = identities
 	printWarnings(messages, plan.Warnings)
 	return plan, nil

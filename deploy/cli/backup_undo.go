@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -21,9 +23,16 @@ import (
 	"github.com/quartet-kv/quartet/stored"
 )
 
+const (
+	// undoSampleKeys is how many keys of the prefix an undo looks up in the backup before it writes.
+	undoSampleKeys = 16
+	remedyNoRevert = `check --into and --from, and that "quartet backup run" is running; ` +
+		`to write to this cluster anyway, run "quartet snapshot save" first, and add --force`
+)
+
 var (
 	// undoFlags select the undo of a prefix.
-	undoFlags = []string{"into", "prefix", "dry-run", "cacert", "cert", "key", "user"}
+	undoFlags = []string{"into", "prefix", "dry-run", "force", "cacert", "cert", "key", "user"}
 	// undoSharedFlags are the other flags of "backup restore" that apply to an undo.
 	undoSharedFlags = []string{"from", "to-revision", "to-time", "chain", "accept-earlier", "temp-dir", "identity-file"}
 )
@@ -33,6 +42,7 @@ type undoOptions struct {
 	prefix string
 	into   []string
 	dryRun bool
+	force  bool
 	client *clientFlags
 }
 
@@ -40,6 +50,7 @@ func (o *undoOptions) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&o.prefix, "prefix", "", "key prefix to restore in the cluster of --into")
 	fs.StringSliceVar(&o.into, "into", nil, "comma-separated client addresses of the running cluster in which --prefix is restored")
 	fs.BoolVar(&o.dryRun, "dry-run", false, "with --into, list the difference and change nothing")
+	fs.BoolVar(&o.force, "force", false, "with --into, write even if the cluster is not the backup's, or if the backup cannot revert the undo")
 	o.client = addClientFlags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	o.client.fs.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "endpoints" {
@@ -78,7 +89,8 @@ func (o *undoOptions) connect() (*clientv3.Client, error) {
 	return clientv3.New(c)
 }
 
-// runUndo restores the backup into a temporary store, and makes the cluster's prefix equal to that store's.
+// runUndo restores the backup into a temporary store, and makes the cluster's prefix equal to that store's. Without
+// --force, it writes only if the backup holds the state that the undo replaces.
 func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, out, messages io.Writer) (err error) {
 	if err := cmp.Or(o.undo.validate(fs), o.validate(fs)); err != nil {
 		return err
@@ -113,11 +125,16 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 	if n == (undo.Counts{}) {
 		fmt.Fprintln(messages, "warning: neither the backup nor the cluster has a key with this prefix")
 	}
-	if chain, err := o.awaitBackup(ctx, u); err != nil {
+	switch chain, err := o.awaitBackup(ctx, client, u, store, result); {
+	case err == nil:
+		fmt.Fprintf(out, "--chain=%d --to-revision=%d reverts this undo\n", chain, u.Before)
+	case o.undo.force:
 		fmt.Fprintf(messages, "warning: the backup cannot revert this undo: %v; "+
 			"the cluster keeps the previous values at revision %d until its next compaction\n", err, u.Before)
-	} else {
-		fmt.Fprintf(out, "--chain=%d --to-revision=%d reverts this undo\n", chain, u.Before)
+	case o.undo.dryRun:
+		fmt.Fprintf(messages, "warning: the backup cannot revert this undo: %v; %s\n", err, remedyNoRevert)
+	default:
+		return fmt.Errorf("nothing was changed, because the backup cannot revert this undo: %w; %s", err, remedyNoRevert)
 	}
 	if o.undo.dryRun {
 		fmt.Fprintln(out, "dry run: nothing was changed")
@@ -130,13 +147,46 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 	return nil
 }
 
-// awaitBackup returns the chain that holds the state before the undo.
-func (o *backupRestoreOptions) awaitBackup(ctx context.Context, u *undo.Undo) (int, error) {
+// awaitBackup returns the chain that holds the cluster's state before the undo. Clusters with equal flags have equal IDs,
+// so it also compares the cluster's revision and a sample of the prefix with the backup. store holds the restored point.
+func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3.Client, u *undo.Undo, store *stored.Import, point backup.Restored) (int, error) {
 	target, err := openBackup("--from", o.from)
 	if err != nil {
 		return 0, err
 	}
-	return backup.AwaitRevision(ctx, target, u.Cluster, u.Before)
+	newest, err := backup.AwaitRevision(ctx, target, u.Cluster, u.Before)
+	if err != nil {
+		return 0, err
+	}
+	newest.Identities = o.identities
+	read, cancel := context.WithTimeout(ctx, askMax)
+	defer cancel()
+	sample, err := client.Get(read, o.undo.prefix, clientv3.WithPrefix(), clientv3.WithLimit(undoSampleKeys))
+	if err != nil {
+		return 0, withRemedy(err)
+	}
+	first, last := newest.Revisions()
+	if sample.Header.Revision < last {
+		return 0, fmt.Errorf("the backup is of another cluster: it has revision %d, and the cluster is at revision %d", last, sample.Header.Revision)
+	}
+	for _, kv := range sample.Kvs {
+		var saved *mvccpb.KeyValue
+		switch {
+		case kv.ModRevision <= point.Revision && point.Chain == newest.Chain():
+			saved, err = store.Get(kv.Key)
+		case first < kv.ModRevision && kv.ModRevision <= last:
+			saved, err = newest.Put(ctx, kv.Key, kv.ModRevision)
+		default:
+			continue // the version is too new for the backup, or only in a base that was not read
+		}
+		if err != nil {
+			return 0, err
+		}
+		if saved.GetModRevision() != kv.ModRevision || !bytes.Equal(saved.Value, kv.Value) {
+			return 0, fmt.Errorf("the backup is of another cluster: it lacks the cluster's key %q of revision %d", kv.Key, kv.ModRevision)
+		}
+	}
+	return newest.ChainNumber(), nil
 }
 
 // loadPoint restores the point into an unfinished store in dir, and prints the warnings. The caller closes the store.

@@ -37,13 +37,18 @@ type snapshot struct {
 	took     time.Duration // the duration of the download
 }
 
-// beginChain uploads the first base of a new chain.
-func (w *Writer) beginChain(ctx context.Context, number int) (*chainWriter, error) {
+// beginChain uploads the first base of a new chain. previous is the chain that this writer has seen end, or nil.
+func (w *Writer) beginChain(ctx context.Context, number int, previous *chainWriter) (*chainWriter, error) {
 	defer os.RemoveAll(w.tempDir)
 	start := time.Now()
 	s, err := w.download(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if previous != nil {
+		if err := previous.markIfLost(ctx, s.position); err != nil {
+			return nil, err
+		}
 	}
 	s.chain = newChainName(number, s.time, s.position.ClusterID)
 	w.status.sawSource(s.revision)

@@ -36,6 +36,7 @@ type chain struct {
 	bases  []baseFile // oldest first; a missing base has size 0
 	head   head
 	pruned bool
+	lost   bool // see lostName
 	// unfinished is set if the upload of the first base has not ended, or was interrupted.
 	unfinished bool
 	// problem is set if the manifest is missing or corrupt.
@@ -90,7 +91,9 @@ func loadChain(ctx context.Context, target objects.Store, name string, current h
 		}
 	}
 	c.unfinished = m.Unfinished && len(c.bases) == 0 && current.Chain != name
-	return c, nil
+	var err error
+	c.lost, err = isListed(ctx, target, name+lostName)
+	return c, err
 }
 
 func isListed(ctx context.Context, target objects.Store, name string) (bool, error) {
@@ -137,6 +140,8 @@ type catalog struct {
 	chains []*chain
 	// problem is set if the writer object is missing or corrupt.
 	problem error
+	// released is set if the last writer has stopped in an orderly way.
+	released bool
 }
 
 func loadCatalog(ctx context.Context, target objects.Store) (*catalog, error) {
@@ -145,6 +150,7 @@ func loadCatalog(ctx context.Context, target objects.Store) (*catalog, error) {
 	if cat.problem != nil && !isFileError(cat.problem) {
 		return nil, cat.problem
 	}
+	cat.released = state.Released
 	names, err := chainNames(ctx, target)
 	if err != nil {
 		return nil, err

@@ -22,6 +22,8 @@ type chainWriter struct {
 	uploaded head
 	// unfinished is set during the upload of the first base. The uploaded changes cannot be restored yet.
 	unfinished bool
+	// ended is the error with which the source refused to continue the chain. It is read after run has returned.
+	ended error
 
 	// These fields belong to the goroutine that takes bases.
 	bases         []baseFile
@@ -107,6 +109,7 @@ func (c *chainWriter) stream(ctx context.Context) {
 		})
 		if reason := chainEnd(err); reason != "" {
 			c.log.Error(reason+"; the chain ends here and a new chain begins", "chain", c.name, "revision", c.buffer.position().Revision, "error", err)
+			c.ended = err
 			return nil
 		}
 		return err

@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
-	"github.com/quartet-kv/quartet/services/clock"
 )
 
 // Point selects the state to restore. Without a revision and a time, it selects the end of the newest chain.
@@ -51,6 +49,8 @@ type Plan struct {
 	endTime time.Time
 	// highest is the highest revision of all chains, or the argument of Exceed.
 	highest int64
+	// released is set if the last writer has stopped in an orderly way.
+	released bool
 }
 
 // NewPlan finds the chain that holds the point. The caller must check Candidates before it restores a cluster.
@@ -77,6 +77,7 @@ func NewPlan(ctx context.Context, target objects.Store, point Point) (*Plan, err
 	if err != nil {
 		return nil, err
 	}
+	plan.released = cat.released
 	plan.highest = plan.end
 	for _, c := range cat.chains {
 		plan.highest = max(plan.highest, c.start(), c.head.Revision)
@@ -93,7 +94,7 @@ func NewPlan(ctx context.Context, target objects.Store, point Point) (*Plan, err
 }
 
 // candidates returns plans for the end of a chain, and for the ends of the older chains that it does not continue. It returns
-// nil if there are no such chains. A chain begins below the end of an older one only if the source has lost revisions.
+// nil if there are no such chains. A lost chain stops counting after a restore, because that restore was the user's choice.
 func candidates(ctx context.Context, target objects.Store, chains []*chain, chosen *chain) ([]*Plan, error) {
 	var plans []*Plan
 	for _, c := range chains[:slices.Index(chains, chosen)+1] {
@@ -104,7 +105,7 @@ func candidates(ctx context.Context, target objects.Store, chains []*chain, chos
 		if err != nil {
 			return nil, err
 		}
-		if c == chosen || p.end > chosen.start() {
+		if c == chosen || p.end > chosen.start() || c.lost && !isBumped(p.end, chosen.start()) {
 			plans = append(plans, p)
 		}
 	}
@@ -185,23 +186,3 @@ func (p *Plan) last() int64 {
 }
 
 func (p *Plan) beyondEnd() bool { return p.point.Revision > p.end || p.point.Time.After(p.endTime) }
-
-// catchUpWaitMax is how long AwaitRevision waits for a writer's next files.
-const catchUpWaitMax = 3 * time.Second
-
-// AwaitRevision returns the number of the newest chain once that chain holds a cluster's revision.
-func AwaitRevision(ctx context.Context, target objects.Store, cluster uint64, revision int64) (int, error) {
-	for start := time.Now(); ; _ = clock.Sleep(ctx, maintainInterval) {
-		p, err := NewPlan(ctx, target, Point{})
-		switch {
-		case err != nil:
-			return 0, err
-		case !strings.Contains(p.chain.name, fmt.Sprintf("Z-%016x-", cluster)):
-			return 0, errors.New("the newest chain is of another cluster")
-		case p.chain.start() <= revision && revision <= p.end:
-			return chainNumber(p.chain.name), nil
-		case time.Since(start) > catchUpWaitMax:
-			return 0, fmt.Errorf("the newest chain does not hold revision %d", revision)
-		}
-	}
-}

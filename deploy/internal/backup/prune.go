@@ -55,14 +55,14 @@ func (p *pruner) run(ctx context.Context) {
 	}
 }
 
-// prune keeps the newest intact base that is older than the retention period, and everything after that base. It
-// returns the time until it is due again.
+// prune keeps the newest intact base that is older than the retention period, everything after that base, and the lost
+// chains. It returns the time until it is due again.
 func (p *pruner) prune(ctx context.Context) (time.Duration, error) {
 	wait := costlyPauseMax
 	if p.config.Retention == 0 {
 		return wait, nil
 	}
-	names, bases, err := p.load(ctx)
+	chains, bases, err := p.load(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -79,15 +79,16 @@ func (p *pruner) prune(ctx context.Context) (time.Duration, error) {
 			return 0, err
 		}
 		if p.intact[b.name()] && b.size > 0 {
-			return wait, p.pruneBefore(ctx, names, b)
+			return wait, p.pruneBefore(ctx, chains, b)
 		}
 	}
 	return wait, nil
 }
 
 // load returns the chains and the bases of the target, oldest first.
-func (p *pruner) load(ctx context.Context) (names []string, bases []baseFile, err error) {
-	if names, err = chainNames(ctx, p.target); err != nil {
+func (p *pruner) load(ctx context.Context) (chains []*chain, bases []baseFile, err error) {
+	names, err := chainNames(ctx, p.target)
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, name := range names {
@@ -95,9 +96,10 @@ func (p *pruner) load(ctx context.Context) (names []string, bases []baseFile, er
 		if err != nil {
 			return nil, nil, err
 		}
+		chains = append(chains, c)
 		bases = append(bases, c.bases...)
 	}
-	return names, bases, nil
+	return chains, bases, nil
 }
 
 // check reads a base on which every later point is about to depend, unless an earlier attempt has read it.
@@ -119,15 +121,24 @@ func (p *pruner) check(ctx context.Context, b baseFile, newest bool) error {
 	return nil
 }
 
-// pruneBefore deletes everything that precedes the base, oldest chain first.
-func (p *pruner) pruneBefore(ctx context.Context, chains []string, keep baseFile) error {
+// pruneBefore deletes everything that precedes the base, except for lost chains. It deletes the oldest chain first.
+func (p *pruner) pruneBefore(ctx context.Context, chains []*chain, keep baseFile) error {
 	if p.lock != nil { // nil while a full target refuses the claim
 		if err := p.lock.check(ctx); err != nil {
 			return err
 		}
 	}
-	for _, name := range chains[:slices.Index(chains, keep.chain)] {
-		if err := p.deleteChain(ctx, name); err != nil {
+	if err := p.markRewound(ctx, chains); err != nil {
+		return err
+	}
+	for _, c := range chains {
+		if c.name == keep.chain {
+			break
+		}
+		if c.lost {
+			continue
+		}
+		if err := p.deleteChain(ctx, c.name); err != nil {
 			return err
 		}
 	}

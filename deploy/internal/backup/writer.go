@@ -179,7 +179,7 @@ func (w *Writer) heartbeat(ctx context.Context, finished <-chan struct{}) error 
 
 // writeChains continues the newest chain, and begins a new chain whenever the source cannot continue the current one.
 func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error {
-	var c *chainWriter
+	var c, ended *chainWriter
 	var number int
 	var refused bool
 	// retryCostly fails only if its context has ended, which ends the loop below.
@@ -206,7 +206,7 @@ func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error 
 			}
 			number++
 			_ = w.retryCostly(ctx, "taking the first base of a chain", func() (err error) {
-				c, err = w.beginChain(ctx, number)
+				c, err = w.beginChain(ctx, number, ended)
 				return err
 			})
 			begun = time.Now()
@@ -215,6 +215,7 @@ func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error 
 		if err := c.run(ctx, uploads); err != nil {
 			return err
 		}
+		ended = c
 		c = nil
 	}
 	return nil

@@ -58,9 +58,54 @@ func TestUndoCommand(t *testing.T) {
 		f.stopBackup()
 		f.ok(f.client.AuthEnable(f.ctx))
 		check(true, "141 to create", point, "--user=shop:pw")
-		check(true, "0 to create, 0 to update, 0 to delete, 142 equal", point, "--user=shop:pw")
+		check(false, "add --force", point, "--user=shop:pw")
+		check(true, "0 to create, 0 to update, 0 to delete, 142 equal", point, "--user=shop:pw", "--force")
 		check(true, "cannot revert this undo", point, "--user=shop:pw", "--dry-run")
 		f.must(os.Remove(temp)) // fails unless it is empty
+	})
+}
+
+// The other cluster has the same ID in most cases, because it replaces the source with the same flags.
+func TestUndoRefusesAnotherCluster(t *testing.T) {
+	onEachSource(t, func(f *fixture) {
+		f.ok(f.client.Put(f.ctx, "/p/a", "backed up"))
+		f.startBackup()
+		f.ok(f.client.Put(f.ctx, "/p/b", "backed up"))
+		f.catchUp()
+		f.stopBackup()
+		undoInto := func(c *harness.Cluster, flags ...string) (string, error) {
+			args := []string{"backup", "restore", "--from", f.target, "--prefix=/p/", toRevision(2), "--into", c.Endpoints()[0]}
+			return f.try(f.program, append(args, flags...)...)
+		}
+		refused := func(c *harness.Cluster, key, reason string) {
+			f.t.Helper()
+			client := f.connect(c, "", "")
+			put, err := client.Put(f.ctx, key, "only here")
+			f.must(err)
+			out, undoErr := undoInto(c)
+			after, err := client.Get(f.ctx, key)
+			f.must(err)
+			if undoErr == nil || !strings.Contains(out, reason) || !strings.Contains(out, "--force") || after.Header.Revision != put.Header.Revision {
+				f.t.Fatalf("the undo ended with %v at revision %d, want %q:\n%s", undoErr, after.Header.Revision, reason, out)
+			}
+		}
+		refused(f.startMember(f.source.Kind(), f.t.TempDir()), "/p/a", "newest chain is of another cluster")
+
+		restartEmpty := func() {
+			f.must(f.source.Kill(f.ctx, "m1"))
+			f.must(os.RemoveAll(f.source.DataDir("m1")))
+			f.must(f.source.Launch(f.ctx))
+		}
+		restartEmpty()
+		refused(f.source, "/p/a", "the cluster is at revision 2")
+		refused(f.source, "/q", `key "/p/a" of revision 2`)
+		restartEmpty()
+		f.ok(f.connect(f.source, "", "").Put(f.ctx, "/p/a", "backed up"))
+		refused(f.source, "/p/b", `key "/p/b" of revision 3`)
+		refused(f.source, "/p/c", "lacks the cluster's revision 4")
+		if out, err := undoInto(f.source, "--force"); err != nil || !strings.Contains(out, `restored "/p/"`) {
+			f.t.Fatalf("the forced undo ended with %v:\n%s", err, out)
+		}
 	})
 }
 
