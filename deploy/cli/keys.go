@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -33,7 +34,7 @@ func keysExportCommand() *cobra.Command {
 		Use:   "export [PREFIX]",
 		Short: "Print keys and values as YAML",
 		Long: `Prints the keys under PREFIX, or all keys, at one revision, as a flat YAML map that "quartet keys import" reads.
-Keys that have a lease are left out. If the export fails, its output ends with a line that an import refuses.`,
+Keys that have a lease are left out. The first and the last line are comments, by which an import detects a cut file.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	flags := addClientFlags(cmd.Flags())
@@ -104,11 +105,12 @@ func (o *keysImportOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	noteLeased(cmd.ErrOrStderr(), file.Leased)
-	if len(file.Entries) == 0 && o.prune != "" {
-		return errors.New(`the file has no keys, so --prune would delete the whole prefix; if you want that, use "etcdctl del --prefix"`)
+	if o.prune != "" && !slices.ContainsFunc(file.Entries, func(e keyfile.Entry) bool { return strings.HasPrefix(e.Key, o.prune) }) {
+		return fmt.Errorf(`nothing was changed: the file has no keys under %q, so --prune would delete the whole prefix; `+
+			`check the file and the prefix, or empty the prefix with "etcdctl del --prefix" and import without --prune`, o.prune)
 	}
 	progress := bar.New(cmd.ErrOrStderr())
-	m := undo.Import{Progress: progress.Report}
+	m := undo.Import{Progress: progress.Report, Warnings: cmd.ErrOrStderr()}
 	err = o.client.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) error {
 		defer progress.Clear()
 		m.Client = client

@@ -37,6 +37,9 @@ func TestKeysImportChangesNothing(t *testing.T) {
 		{"/a/new: 1", "--prune --dry-run", "followed by another flag", 1},
 		{"", "--prune=/a/", "the file has no keys", 1},
 		{"# none\n", "--prune=/a/", "the file has no keys", 1},
+		{"404: Not Found", "--prune=/a/", `no keys under "/a/"`, 1},
+		{"a/kept: 1", "--prune=/a/", "etcdctl del --prefix", 1},
+		{keyfile.Begin + "\n/a/new: 1\n", "--prune=/a/", "cut off", 1},
 		{"/a/new: 1\n" + keyfile.Incomplete, "--prune=/a/", "has failed", 1},
 		{"/a/new: 1\n/a/z: [1]", "", "keys.yaml: line 2", 1},
 		{"", "", "0 created", 0},
@@ -64,6 +67,7 @@ func TestBadInitialKeysCreateNothing(t *testing.T) {
 		fmt.Fprintln(&many, fmt.Sprint(i, ":"))
 	}
 	for path, want := range map[string]string{
+		writeKeys(t, t.TempDir(), keyfile.Begin+"\na: 1\n"):         "cut off",
 		writeKeys(t, t.TempDir(), "a: 1\na: 2"):                     "line 2",
 		writeKeys(t, t.TempDir(), "a: "+strings.Repeat("v", 2<<20)): "one transaction",
 		writeKeys(t, t.TempDir(), many.String()):                    "one transaction",

@@ -5,15 +5,26 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 )
 
-// etcdctlOutput is the output of "etcdctl get -w json".
+var errJSONList = errors.New(`the file is a JSON list, but a map of keys to values is required; ` +
+	`if it is from "consul kv export" and its values are text, convert it with: jq 'map({(.key): (.value | @base64d)}) | add'`)
+
+// etcdctlOutput has every field in the output of "etcdctl get -w json".
 type etcdctlOutput struct {
-	Kvs []struct {
-		Key, Value []byte
-		Lease      json.Number
-	}
-	Count json.Number
+	Header json.RawMessage
+	Kvs    []etcdctlKey
+	More   bool
+	Count  json.Number
+}
+
+type etcdctlKey struct {
+	Key, Value     []byte // etcdctl omits an empty value
+	Lease, Version json.Number
+	CreateRevision json.Number `json:"create_revision"`
+	ModRevision    json.Number `json:"mod_revision"`
 }
 
 // parseJSON reads a JSON object one member at a time, because a Go map would hide a repeated key. A number, true,
@@ -25,6 +36,7 @@ func parseJSON(text []byte) (file File, err error) {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	_, _ = decoder.Token() // the brace; the text is valid, so the decoder cannot fail
 	for line, counted := 1, int64(0); decoder.More(); {
+		start := decoder.InputOffset()
 		key, _ := decoder.Token()
 		line += bytes.Count(text[counted:decoder.InputOffset()], []byte("\n"))
 		counted = decoder.InputOffset()
@@ -39,20 +51,35 @@ func parseJSON(text []byte) (file File, err error) {
 		case value[0] == '{' || value[0] == '[':
 			return file, e.errorf(`has a value that is a nested map or a list; write full keys such as "/app/name", or write the value as a string`)
 		}
+		if hasLoneSurrogate(text[start:decoder.InputOffset()], e) {
+			return file, e.errorf(`has an escape sequence that is not a character, such as \udc80; for bytes that are not UTF-8, use YAML and !!binary`)
+		}
 		file.Entries = append(file.Entries, e)
 	}
 	return file, nil
 }
 
-// parseEtcdctl reads the output of etcdctl, without the keys that have a lease.
+// hasLoneSurrogate reports whether decoding a member has put U+FFFD in the place of an invalid escape sequence.
+func hasLoneSurrogate(member []byte, e Entry) bool {
+	decoded := strings.Count(e.Key+e.Value, "\ufffd")
+	return decoded > 0 && decoded > bytes.Count(member, []byte("\ufffd"))+bytes.Count(bytes.ToLower(member), []byte(`\ufffd`))
+}
+
+// parseEtcdctl reads the output of "etcdctl get", without the keys that have a lease. It refuses the output of other
+// commands, and output that lacks keys or values.
 func parseEtcdctl(text []byte) (file File, err error) {
 	var output etcdctlOutput
-	err = json.Unmarshal(text, &output)
+	decoder := json.NewDecoder(bytes.NewReader(text))
+	decoder.DisallowUnknownFields()
+	err = decoder.Decode(&output)
 	if err != nil {
 		return file, fmt.Errorf(`the file is not the output of "etcdctl get -w json": %w`, err)
 	}
 	if count, _ := output.Count.Int64(); count > int64(len(output.Kvs)) { // etcdctl omits a count of 0
 		return file, fmt.Errorf(`the file has only %d of %d keys; repeat "etcdctl get" without a limit, or remove "count" from the file`, len(output.Kvs), count)
+	}
+	if len(output.Kvs) > 0 && !slices.ContainsFunc(output.Kvs, func(kv etcdctlKey) bool { return kv.Value != nil }) {
+		return file, errors.New(`the file has no values; repeat "etcdctl get" without --keys-only, or use "quartet keys export" if all values are empty`)
 	}
 	for _, kv := range output.Kvs {
 		if kv.Lease != "" && kv.Lease != "0" {

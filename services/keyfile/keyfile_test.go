@@ -32,8 +32,10 @@ func TestReadKeepsTheTypedText(t *testing.T) {
 		"b: 007\na: 1.10\nc: no\nd: null\ne: 2027-01-03\nf: ~\ng:\n007: 1e3\n<<: é\n": {
 			"a": "1.10", "b": "007", "c": "no", "d": "null", "e": "2027-01-03", "f": "~", "g": "", "007": "1e3", "<<": "é",
 		},
-		"# note\n---\na: |\n  1\n  2\nb: # none\nc: x#y # note\n":                                     {"a": "1\n2\n", "b": "", "c": "x#y"},
-		"a: !!binary |\n  /w\n  A=\nb: !!str 1\nc: '' #note\nd: x #note\ne: one\n  two\nf:\n  word\n": {"a": "\xff\x00", "b": "1", "c": "", "d": "x", "e": "one two", "f": "word"},
+		"# note\n---\na: |\n  1\n  2\nb: # none\nc: x#y # note\n":                                                          {"a": "1\n2\n", "b": "", "c": "x#y"},
+		"a: !!binary |\n  /w\n  A=\nb: !!str 1\nc: '' #note\nd: x ## note\ne: one\n  two\nf:\n  word\n":                    {"a": "\xff\x00", "b": "1", "c": "", "d": "x", "e": "one two", "f": "word"},
+		"é!: é!\nb: a ! b\nc: '!'\nd: |\n  !\ne: x #\tnote\n#":                                                             {"é!": "é!", "b": "a ! b", "c": "!", "d": "!\n", "e": "x"},
+		`{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","create_revision":"2","mod_revision":2,"version":1,"value":""}]}`: {"a": ""},
 		"a: 1\n---\nb: 2\n---\n": {"a": "1", "b": "2"},
 		"\n{\n\t\"b\": 1.10, \"a\": null, \"c\": \"\\ud83d\\ude00\\/\"}\n": {"a": "null", "b": "1.10", "c": "😀/"},
 		`{"header": "x", "kvs": true}`:                                     {"header": "x", "kvs": "true"},
@@ -58,31 +60,55 @@ func TestReadKeepsTheTypedText(t *testing.T) {
 
 func TestReadRefuses(t *testing.T) {
 	for text, want := range map[string]string{
-		"a: 1\nb: 2\n'a': 3":                `line 3: the key "a" is already on line 1`,
-		"a: 1\n---\n!!binary YQ==: 2":       `line 3: the key "a" is already on line 1`,
-		"{\"a\": 1,\n\n\"a\": 2}":           `line 3: the key "a" is already on line 1`,
-		"a: 1\nb:\n  c: secret":             `line 2: the key "b" has a value that is a nested map; write full keys`,
-		`a: {"secret": 1}`:                  `put it in single quotes`,
-		"a:\n- secret":                      `line 1: the key "a" has a value that is a list`,
-		"{\n\"a\": [\"secret\"]}":           `line 2: the key "a" has a value that is a nested map or a list`,
-		"\"\\e[2J\": [secret]":              `the key "\x1b[2J"`,
-		"[a]: 1":                            `line 1: the key is a list`,
-		"- a\n- b":                          `line 1: expected a map`,
-		"a=secret":                          `line 1: expected a map`,
-		"a: 1\nb: secret: x":                `line 2: mapping values are not allowed`,
-		"# c\na: 1\nb: 2\nc: 'it's'\nd: 1":  `line 4: did not find expected key`,
-		"a: secret: x\nb: 1":                `line 1: mapping values are not allowed`,
-		"a: 1\nb: 'secret\nc: 1":            `line 2: found unexpected end`,
-		"a: 1\nb: *secret\nc: 1":            `line 2: unknown anchor`,
-		"a: 1\nb: \x1bsecret":               `line 2: control characters`,
-		"a: 1\n\ufeffb: 2":                  `line 2 begins with a byte order mark`,
-		"a: |\nb: secret":                   `line 1: the key "a" has a value that is an empty block`,
-		"a: 1\n/":                           `line 2: the file ends within a key`,
-		"a: >5":                             `an empty block`,
-		"a:\n  secret\n  line":              `text on later lines`,
-		"a: secret #122":                    `a comment`,
-		"# c\n{\"a\": 1 \"b\"}":             `line 2: expected a map`,
-		"a: &secret":                        `anchor, alias or tag`,
+		"a: 1\nb: 2\n'a': 3":               `line 3: the key "a" is already on line 1`,
+		"a: 1\n---\n!!binary YQ==: 2":      `line 3: the key "a" is already on line 1`,
+		"{\"a\": 1,\n\n\"a\": 2}":          `line 3: the key "a" is already on line 1`,
+		"a: 1\nb:\n  c: secret":            `line 2: the key "b" has a value that is a nested map; write full keys`,
+		`a: {"secret": 1}`:                 `put it in single quotes`,
+		"a:\n- secret":                     `line 1: the key "a" has a value that is a list`,
+		"{\n\"a\": [\"secret\"]}":          `line 2: the key "a" has a value that is a nested map or a list`,
+		"\"\\e[2J\": [secret]":             `the key "\x1b[2J"`,
+		"[a]: 1":                           `line 1: the key is a list`,
+		"- a\n- b":                         `line 1: expected a map`,
+		"a=secret":                         `line 1: expected a map`,
+		"a: 1\nb: secret: x":               `line 2: mapping values are not allowed`,
+		"# c\na: 1\nb: 2\nc: 'it's'\nd: 1": `line 4: did not find expected key`,
+		"a: secret: x\nb: 1":               `line 1: mapping values are not allowed`,
+		"a: 1\nb: 'secret\nc: 1":           `line 2: found unexpected end`,
+		"a: 1\nb: *secret\nc: 1":           `line 2: unknown anchor`,
+		"a: 1\nb: \x1bsecret":              `line 2: control characters`,
+		"a: 1\n\ufeffb: 2":                 `line 2 begins with a byte order mark`,
+		"a: |\nb: secret":                  `line 1: the key "a" has a value that is an empty block`,
+		"a: 1\n/":                          `line 2: could not find expected`,
+		"a: >5":                            `an empty block`,
+		"a:\n  secret\n  line":             `text on later lines`,
+		"a: secret #122":                   `a comment`,
+		"# c\n{\"a\": 1 \"b\"}":            `line 2: expected a map`,
+		"a: &secret":                       `anchor, alias or tag`,
+		"a: 1\nb: ! -j secret":             `line 2: the key "b" has a value that is a YAML anchor, alias or tag`,
+		"a: 'x\u2028y'\ré: ! secret":       `the key "é" has a value that is a YAML anchor, alias or tag`,
+		"a: !\nb: 1":                       `anchor, alias or tag`,
+		"a:\n  ! secret":                   `anchor, alias or tag`,
+		"a: ! 'secret'":                    `anchor, alias or tag`,
+		"a: !<!> secret":                   `anchor, alias or tag`,
+		"! a: secret":                      `line 1: the key is a YAML anchor, alias or tag`,
+		"&x a: secret":                     `line 1: the key is a YAML anchor, alias or tag`,
+		"!secret\na: 1":                    `line 1: expected a map`,
+		"&secret":                          `line 1: expected a map`,
+		"a: 1px secret #ccc":               `line 1: the key "a" has a value that is a comment`,
+		"a: secret #\nb: 1":                `a comment`,
+		"a: secret ##x\n---\nb: 1":         `a comment`,
+		"a: one\n  secret #x\n":            `a comment`,
+		"a:\n  secret #x\n":                `a comment`,
+		"a: secret" + strings.Repeat(" ", 600) + "#x\n": `a comment`,
+		"a: !!str secret #x":                            `a comment`,
+		`[{"key":"a","flags":0,"value":"secret"}]`:      `a JSON list`,
+		`{"a": "secret\ud800"}`:                         `line 1: the key "a" has an escape sequence`,
+		`{"\udc80": "secret"}`:                          `has an escape sequence`,
+		`{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","version":1}],"count":1}`:  `without --keys-only`,
+		`{"header":{"cluster_id":1},"prev_kvs":[{"key":"YQ==","value":"YQ=="}]}`:    `unknown field "prev_kvs"`,
+		`{"a":"secret","header":{"cluster_id":1}}`:                                  `unknown field "a"`,
+		`{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","value":"YQ==","ttl":5}]}`: `unknown field "ttl"`,
 		"a: !secret":                        `anchor, alias or tag`,
 		"a: 1\nb: #secret\nc: 1":            `line 2: the key "b" has a value that is a comment`,
 		"a: !!binary secret?":               `marked as !!binary`,
@@ -127,7 +153,7 @@ func TestAppendIsReadable(t *testing.T) {
 
 // pieces have a meaning in YAML, in a terminal or in an encoding.
 var pieces = append(strings.Split("ay0/ \n\n\t\r:#-?|>'\"\\{}[],&*!%@`~=.é\x00\x1b\x7f\u0085\u00a0\u2028\u202e\ufeff\ufffd\uffff😀", ""),
-	"\xff", "---", "...", "null", "<<", ": ", " #", Incomplete, strings.Repeat("long ", 99), strings.Repeat("é", 499))
+	"\xff", "---", "...", "null", "<<", ": ", " #", Incomplete, Begin, End, strings.Repeat("long ", 99), strings.Repeat("é", 499))
 
 func randomText(r *rand.Rand) string {
 	var text strings.Builder
@@ -142,27 +168,20 @@ func TestRoundTrip(t *testing.T) {
 	for seed := range uint64(2000) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		want := map[string]string{}
-		var text []byte
-		var starts []int
+		text := []byte(Begin + "\n")
 		for range 20 {
 			e := Entry{Key: randomText(r), Value: randomText(r)}
 			if _, found := want[e.Key]; !found && e.Key != "" {
-				starts = append(starts, len(text))
 				want[e.Key], text = e.Value, Append(text, e)
 			}
 		}
+		text = append(text, End+"\n"...)
 		if !utf8.Valid(text) || !isPrintable(strings.ReplaceAll(string(text), "\n", "")) {
 			t.Fatalf("seed %d: the text is not printable: %q", seed, text)
 		}
 		for _, variant := range []string{string(text), strings.ReplaceAll(string(text), "\n", "\r\n")} {
 			if got := mustRead(t, variant); !maps.Equal(got, want) {
 				t.Fatalf("seed %d: got %q, want %q", seed, got, want)
-			}
-		}
-		for _, start := range starts[1:3] {
-			_, err := Read(strings.NewReader(string(text[:start+1])))
-			if err == nil {
-				t.Fatalf("seed %d: a text that ends after the first byte of a key is valid: %q", seed, text[:start+1])
 			}
 		}
 		var typed map[string]any

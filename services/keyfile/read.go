@@ -6,7 +6,7 @@ package keyfile
 
 import (
 	"bytes"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -50,8 +50,11 @@ func Read(r io.Reader) (File, error) {
 		return File{}, err
 	}
 	parse := parseYAML
-	if bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) { // YAML would read JSON that lacks a comma as other keys
+	switch start := bytes.TrimSpace(text); {
+	case bytes.HasPrefix(start, []byte("{")): // YAML would read JSON that lacks a comma as other keys
 		parse = parseJSON
+	case bytes.HasPrefix(start, []byte("[")) && json.Valid(text):
+		return File{}, errJSONList
 	}
 	file, err := parse(text)
 	if err != nil {
@@ -69,7 +72,7 @@ func Read(r io.Reader) (File, error) {
 	return file, nil
 }
 
-// readText returns the content of a complete text file as UTF-8.
+// readText returns the content of a whole text file as UTF-8, with "\n" as its line break.
 func readText(r io.Reader) ([]byte, error) {
 	raw, err := io.ReadAll(io.LimitReader(r, BytesMax+1))
 	if err != nil {
@@ -82,6 +85,12 @@ func readText(r io.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	text = bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n"))
+	text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n"))
+	err = checkWhole(text)
+	if err != nil {
+		return nil, err
+	}
 	number := 0
 	for line := range bytes.Lines(text) {
 		number++
@@ -90,9 +99,6 @@ func readText(r io.Reader) ([]byte, error) {
 		}
 		if bytes.HasPrefix(line, []byte("\ufeff")) { // it would become a part of a key
 			return nil, fmt.Errorf("line %d begins with a byte order mark, as if two files were joined; remove that character", number)
-		}
-		if bytes.HasPrefix(line, []byte(Incomplete)) {
-			return nil, errors.New("the export that wrote this file has failed, so keys are missing; repeat the export")
 		}
 	}
 	return text, nil

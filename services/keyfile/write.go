@@ -17,7 +17,7 @@ const implicitKeyBytesMax = 1000
 var typedWords = strings.Fields("y n yes no on off true false null")
 
 // Append appends the lines for one key to out. They contain only printable characters, and every YAML parser reads the
-// key and the value as strings. Read refuses a file that has other keys and ends after the first byte of these lines.
+// key and the value as strings. They never contain Begin, which Read would take for the start of another export.
 //
 // The YAML library is not used, because it prints some invisible characters unescaped.
 func Append(out []byte, e Entry) []byte {
@@ -45,7 +45,8 @@ func Append(out []byte, e Entry) []byte {
 // fitsBlock reports whether a text has lines that a literal block keeps, even in an editor that trims white space.
 func fitsBlock(text string) bool {
 	return strings.Contains(text, "\n") && utf8.ValidString(text) && isPrintable(strings.ReplaceAll(text, "\n", "")) &&
-		text[0] != ' ' && text[0] != '\n' && !strings.Contains(text+"\n", " \n") && !strings.HasSuffix(text, "\n\n")
+		text[0] != ' ' && text[0] != '\n' && !strings.Contains(text+"\n", " \n") && !strings.HasSuffix(text, "\n\n") &&
+		!strings.Contains(text, Begin)
 }
 
 // scalar returns the most readable form of a text that takes one line.
@@ -53,6 +54,8 @@ func scalar(text string) string {
 	switch {
 	case !utf8.ValidString(text):
 		return "!!binary " + base64.StdEncoding.EncodeToString([]byte(text))
+	case strings.Contains(text, Begin):
+		return strings.ReplaceAll(strconv.Quote(text), Begin, `\x23`+Begin[1:])
 	case !isPrintable(text):
 	case isPlain(text):
 		return text

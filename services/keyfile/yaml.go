@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
-	"unicode"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -20,18 +20,27 @@ const yamlForm = `write each line as "KEY: VALUE"; put single quotes around text
 // errorDetails matches the library's line number, which is often that of the enclosing map, and a quoted value.
 var errorDetails = regexp.MustCompile(`^yaml: (line \d+: )?| '.*' referenced$`)
 
+// clearComment matches "# note" and "## note", but not "#ccc" or a lone "#", which may belong to the value before them.
+var clearComment = regexp.MustCompile(`^#+[ \t]+\S`)
+
+// lineBreaks replaces the other characters that the library counts as line breaks.
+var lineBreaks = strings.NewReplacer("\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
+
 // parseYAML reads the nodes of a YAML map. Decoding them into Go values would turn 007 into 7.
 func parseYAML(text []byte) (file File, err error) {
 	roots, problem := decode(text)
 	if problem != "" {
 		return file, locate(text, problem)
 	}
+	lines := strings.Split(lineBreaks.Replace(string(text)), "\n")
 	for _, root := range roots {
 		isMap := root.Kind == yaml.MappingNode && root.Style&yaml.FlowStyle == 0
-		if !isMap && (root.Value != "" || len(root.Content) > 0) {
+		if !isMap && (root.Value != "" || len(root.Content) > 0) || root.Anchor != "" || root.Style&yaml.TaggedStyle != 0 {
 			return file, fmt.Errorf("line %d: expected a map; %s", root.Line, yamlForm)
 		}
 		for pair := range slices.Chunk(root.Content, 2) {
+			restoreBareTag(pair[0], lines)
+			restoreBareTag(pair[1], lines)
 			e, err := yamlEntry(pair[0], pair[1], pair[0].Column > root.Column)
 			if err != nil {
 				return file, err
@@ -40,6 +49,22 @@ func parseYAML(text []byte) (file File, err error) {
 		}
 	}
 	return file, nil
+}
+
+// restoreBareTag marks a node that begins with the tag "!". The library removes that tag without a trace.
+func restoreBareTag(n *yaml.Node, lines []string) {
+	if n.Style&yaml.TaggedStyle != 0 || n.Line > len(lines) {
+		return
+	}
+	rest := lines[n.Line-1]
+	for range n.Column - 1 {
+		_, size := utf8.DecodeRuneInString(rest)
+		rest = rest[size:]
+	}
+	if strings.HasPrefix(rest, "!") {
+		n.Tag = "!"
+		n.Style |= yaml.TaggedStyle
+	}
 }
 
 // decode returns the root of each document, or a description of the first syntax error.
@@ -68,9 +93,6 @@ func locate(text []byte, problem string) error {
 		_, found := decode(text[:ends[lines]])
 		return found == problem
 	})
-	if line == len(ends)-1 && len(text)-ends[line-1] == 1 {
-		return fmt.Errorf("line %d: the file ends within a key, as if its export was killed; repeat the export", line)
-	}
 	return fmt.Errorf("line %d: %s; %s", line, problem, yamlForm)
 }
 
@@ -83,12 +105,13 @@ func yamlEntry(key, value *yaml.Node, explicit bool) (e Entry, err error) {
 		return e, fmt.Errorf("line %d: the key is %w", e.line, err)
 	}
 	e.Value, err = yamlText(value)
-	comment, plain := key.LineComment+value.LineComment, value.Style == 0
+	comment := key.LineComment + value.LineComment
+	plain := value.Style&^yaml.TaggedStyle == 0 && value.Tag != "!!binary"
 	switch {
 	case err != nil:
 		return e, e.errorf("has a value that is %v", err)
-	case plain && len(comment) > 1 && comment[1] != ' ' && (e.Value == "" || unicode.IsDigit(rune(comment[1]))): // #fff, or issue #1
-		return e, e.errorf(`has a value that is a comment from "#" on; put single quotes around the value, or a space after "#"`)
+	case plain && comment != "" && !clearComment.MatchString(comment):
+		return e, e.errorf(`has a value that is a comment from "#" on; put single quotes around the value, or write the comment as "# text"`)
 	case plain && !explicit && value.Line > key.Line && strings.Contains(e.Value, " "):
 		return e, e.errorf(`has text on later lines, which YAML would join; put "|" after the colon to keep the lines`)
 	case e.Value == "" && value.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:

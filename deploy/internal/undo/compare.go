@@ -52,6 +52,11 @@ func (c change) op() clientv3.Op {
 	return clientv3.OpPut(c.Key, string(c.Value), clientv3.WithLease(clientv3.LeaseID(c.Lease)))
 }
 
+// guard returns a comparison that holds while the key has the revision that the change has seen.
+func (c change) guard() clientv3.Cmp {
+	return clientv3.Compare(clientv3.ModRevision(c.Key), "=", c.ModRevision)
+}
+
 // size returns the bytes of the key and the value in a transaction that guards the key.
 func (c change) size() int { return 2*len(c.Key) + len(c.Value) }
 

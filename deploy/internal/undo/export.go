@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"io"
@@ -17,27 +18,27 @@ const exportChunkBytes = 16 << 10
 // Exported counts the keys and bytes that Export has written, and the keys with a lease that it has left out.
 type Exported struct{ Keys, Bytes, Leased int64 }
 
-// Export writes the keys of a prefix at one revision to out. An empty prefix selects all keys. It writes whole lines,
-// also if it fails. But each write before the last ends within a key, so a kill between two writes leaves an invalid file.
+// Export writes the keys of a prefix at one revision to out. An empty prefix selects all keys. The output begins with
+// keyfile.Begin, and ends with keyfile.End only if it has all keys. After a failed read, it ends with a whole line.
 func Export(ctx context.Context, client *clientv3.Client, prefix string, out io.Writer) (n Exported, err error) {
-	var pending []byte
+	buffered := bufio.NewWriterSize(out, exportChunkBytes)
+	write := func(lines []byte) error {
+		n.Bytes += int64(len(lines))
+		_, err := buffered.Write(lines)
+		return err
+	}
+	_ = write([]byte(keyfile.Begin + "\n")) // Flush returns the first error
 	keys := cursor{client: client, from: cmp.Or(prefix, "\x00"), end: clientv3.GetPrefixRangeEnd(prefix), limit: 1, pinned: true}
 	err = keys.each(ctx, func(kv *mvccpb.KeyValue) error {
 		if kv.Lease != 0 {
 			n.Leased++
 			return nil
 		}
-		start := len(pending)
-		pending = keyfile.Append(pending, keyfile.Entry{Key: string(kv.Key), Value: string(kv.Value)})
 		n.Keys++
-		n.Bytes += int64(len(pending) - start)
-		if start < exportChunkBytes {
-			return nil
-		}
-		written, err := out.Write(pending[:start+1])
-		pending = append(pending[:0], pending[written:]...)
-		return err
+		return write(keyfile.Append(buffered.AvailableBuffer(), keyfile.Entry{Key: string(kv.Key), Value: string(kv.Value)}))
 	})
-	_, writeErr := out.Write(pending)
-	return n, cmp.Or(err, writeErr)
+	if err == nil {
+		err = write([]byte(keyfile.End + "\n"))
+	}
+	return n, cmp.Or(err, buffered.Flush())
 }

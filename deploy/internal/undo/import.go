@@ -20,19 +20,24 @@ import (
 const (
 	// requestBytesMax is the default limit of a request. Changes that fit into it must share one transaction.
 	requestBytesMax = 1536 << 10
-	// leaseConflictsMax is how often a transaction is rebuilt because one of its keys has acquired a lease.
-	leaseConflictsMax = 10
-	shownKeyBytesMax  = 100
+	// conflictsMax is how often a transaction is rebuilt because another client has changed one of its keys.
+	conflictsMax     = 100
+	shownKeyBytesMax = 100
 )
 
-// Import is one run: Plan, and optionally Apply. Unlike an undo, an import overwrites concurrent writes like a put, so
-// repeating a transaction whose response was lost is harmless. It never changes a key that has a lease.
+var errConflicts = errors.New("another client is changing it at the same time")
+
+// Import is one run: Plan, and optionally Apply. Unlike an undo, an import overwrites a concurrent write, unless that
+// write may have followed its own. It never changes a key that has a lease.
 type Import struct {
 	Client *clientv3.Client
 	// Progress is called before each batch of reads or writes.
 	Progress func(step string, done, total int64)
+	// Warnings receives the warning of a committer.
+	Warnings io.Writer
 
-	changes []*change
+	changes   []*change
+	committer committer
 }
 
 // Plan compares the entries with the cluster. Unless prune is empty, it plans to delete the other keys of that prefix.
@@ -49,7 +54,7 @@ func (m *Import) Plan(ctx context.Context, entries []keyfile.Entry, prune string
 	return live.each(ctx, func(kv *mvccpb.KeyValue) error {
 		_, listed := slices.BinarySearchFunc(entries, string(kv.Key), func(e keyfile.Entry, key string) int { return strings.Compare(e.Key, key) })
 		if !listed {
-			c := &change{Action: remove, Key: string(kv.Key)}
+			c := &change{Action: remove, Key: string(kv.Key), ModRevision: kv.ModRevision}
 			if kv.Lease != 0 {
 				c.Action = skip
 			}
@@ -59,18 +64,23 @@ func (m *Import) Plan(ctx context.Context, entries []keyfile.Entry, prune string
 	})
 }
 
-// compare reads the keys of a batch, and sets the action of each change. A key that was skipped once stays skipped.
+// compare reads the keys of a batch, and sets the action and the revision of each change. A key that was skipped once stays skipped.
 func (m *Import) compare(ctx context.Context, batch []*change) error {
 	reads := make([]clientv3.Op, len(batch))
 	for i, c := range batch {
 		reads[i] = clientv3.OpGet(c.Key)
 	}
-	resp, err := m.commit(ctx, nil, reads)
+	resp, err := m.query(ctx, nil, reads)
 	if err != nil {
 		return err
 	}
 	for i, c := range batch {
-		switch kvs := resp.Responses[i].GetResponseRange().GetKvs(); {
+		kvs := resp.Responses[i].GetResponseRange().GetKvs()
+		c.ModRevision = 0
+		if len(kvs) > 0 {
+			c.ModRevision = kvs[0].ModRevision
+		}
+		switch {
 		case len(kvs) > 0 && kvs[0].Lease != 0:
 			c.Action = skip
 		case c.Action == remove, c.Action == skip: // a skipped key may be one to prune, which has no value to write
@@ -93,9 +103,13 @@ func (m *Import) Apply(ctx context.Context) error {
 	}
 	// A transaction whose comparison always fails shows whether the cluster accepts the largest change.
 	largest := slices.MaxFunc(writes, func(a, b *change) int { return cmp.Compare(a.size(), b.size()) })
-	_, err := m.commit(ctx, []clientv3.Cmp{clientv3.Compare(clientv3.Version(largest.Key), "<", 0)}, []clientv3.Op{largest.op()})
+	_, err := m.query(ctx, []clientv3.Cmp{clientv3.Compare(clientv3.Version(largest.Key), "<", 0)}, []clientv3.Op{largest.op()})
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", explain([]*change{largest}, err))
+	}
+	m.committer = committer{client: m.Client, warnings: m.Warnings}
+	for _, c := range m.changes {
+		m.committer.offerWitness(*c)
 	}
 	done, err := m.inBatches(ctx, "writing", writes, m.write)
 	if err != nil {
@@ -104,30 +118,53 @@ func (m *Import) Apply(ctx context.Context) error {
 	return nil
 }
 
-// write commits a batch as one transaction, without the keys that have acquired a lease since the plan.
+// write commits a batch as one transaction. If another client has changed one of the keys, write compares the batch
+// again and rebuilds the transaction.
 func (m *Import) write(ctx context.Context, batch []*change) error {
-	for range leaseConflictsMax {
-		var guards []clientv3.Cmp
-		var ops []clientv3.Op
+	for range conflictsMax {
+		var writes []change
 		for _, c := range batch {
 			if c.isWrite() {
-				guards = append(guards, clientv3.Compare(clientv3.LeaseValue(c.Key), "=", clientv3.NoLease))
-				ops = append(ops, c.op())
+				writes = append(writes, *c)
 			}
 		}
-		resp, err := m.commit(ctx, guards, ops)
-		if err != nil || resp.Succeeded {
+		result, err := m.committer.commit(ctx, writes)
+		if err != nil || result.revision != 0 {
 			return err
+		}
+		if result.unanswered {
+			return m.confirm(ctx, writes)
 		}
 		err = m.compare(ctx, batch)
 		if err != nil {
 			return err
 		}
 	}
-	return errors.New("another client keeps attaching leases to the keys")
+	return errConflicts
 }
 
-func (m *Import) commit(ctx context.Context, guards []clientv3.Cmp, ops []clientv3.Op) (*clientv3.TxnResponse, error) {
+// confirm returns errConflicts unless the cluster has all writes of a transaction whose response was lost.
+// A key that differs must not be written again, because its value may be newer than that transaction.
+func (m *Import) confirm(ctx context.Context, writes []change) error {
+	batch := make([]*change, len(writes))
+	for i := range writes {
+		batch[i] = &writes[i]
+	}
+	err := m.compare(ctx, batch)
+	if err != nil {
+		return err
+	}
+	for _, c := range batch {
+		deleted := c.Action == remove && c.ModRevision == 0
+		if c.Action != equal && !deleted {
+			return errConflicts
+		}
+	}
+	return nil
+}
+
+// query sends a transaction that changes nothing, and is therefore safe to repeat.
+func (m *Import) query(ctx context.Context, guards []clientv3.Cmp, ops []clientv3.Op) (*clientv3.TxnResponse, error) {
 	return retry(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
 		return m.Client.Txn(ctx).If(guards...).Then(ops...).Commit()
 	})
@@ -136,7 +173,11 @@ func (m *Import) commit(ctx context.Context, guards []clientv3.Cmp, ops []client
 // inBatches passes the changes to f in batches that fit into a transaction, and returns how many f has accepted.
 // It halves a batch that exceeds a limit of the cluster.
 func (m *Import) inBatches(ctx context.Context, step string, changes []*change, f func(context.Context, []*change) error) (done int, err error) {
-	for opsMax := batchOpsMax; done < len(changes); {
+	opsMax := batchOpsMax
+	if len(changes) > opsMax {
+		opsMax = witnessedOpsMax
+	}
+	for done < len(changes) {
 		m.Progress(step, int64(done), int64(len(changes)))
 		batch, bytes := changes[done:min(done+opsMax, len(changes))], 0
 		for i, c := range batch {
@@ -167,7 +208,7 @@ func explain(batch []*change, err error) error {
 	switch {
 	case isTooLarge(err):
 		return fmt.Errorf(`the key "%s" and its value are too large; raise the cluster's --max-request-bytes: %w`, first, err)
-	case errors.Is(err, rpctypes.ErrPermissionDenied):
+	case errors.Is(err, rpctypes.ErrPermissionDenied), errors.Is(err, errConflicts):
 		return fmt.Errorf(`one of the keys from "%s" to "%s": %w`, first, keytext.Shorten([]byte(batch[len(batch)-1].Key), shownKeyBytesMax), err)
 	case errors.Is(err, context.Canceled):
 		return errors.New("interrupted")

@@ -24,8 +24,11 @@ import (
 type fixture struct {
 	*testing.T
 	other, client *clientv3.Client
-	// onWrite, if set, runs in place of each transaction that is guarded against leases.
+	// onWrite, if set, runs in place of each transaction that is guarded by a revision.
 	onWrite func(send func() error) error
+	// request is the transaction for which onWrite runs.
+	request  *pb.TxnRequest
+	warnings strings.Builder
 }
 
 func newFixture(t *testing.T) *fixture {
@@ -34,7 +37,8 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{T: t, other: cluster.Client()}
 	intercept := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		send := func() error { return invoke(ctx, method, req, reply, conn, opts...) }
-		if txn, _ := req.(*pb.TxnRequest); f.onWrite != nil && len(txn.GetCompare()) > 0 && txn.Compare[0].Target == pb.Compare_LEASE {
+		if txn, _ := req.(*pb.TxnRequest); f.onWrite != nil && len(txn.GetCompare()) > 0 && txn.Compare[0].Target == pb.Compare_MOD {
+			f.request = txn
 			return f.onWrite(send)
 		}
 		return send()
@@ -75,7 +79,7 @@ func (f *fixture) all() *clientv3.GetResponse {
 }
 
 func (f *fixture) load(entries []keyfile.Entry, prune string) (Counts, error) {
-	m := Import{Client: f.client, Progress: func(string, int64, int64) {}}
+	m := Import{Client: f.client, Progress: func(string, int64, int64) {}, Warnings: &f.warnings}
 	err := m.Plan(f.Context(), entries, prune)
 	if err == nil {
 		err = m.Apply(f.Context())
@@ -112,6 +116,7 @@ func TestImportThatFitsIsOneTransaction(t *testing.T) {
 	if got := f.all().Count; got != batchOpsMax+1 {
 		t.Errorf("the cluster has %d keys", got)
 	}
+	f.expect(numbered(2*batchOpsMax, 11<<10), "", Counts{Create: batchOpsMax, Equal: batchOpsMax}, 1) // no room for a witness
 }
 
 func TestImportLeavesLeasedKeys(t *testing.T) {
@@ -171,11 +176,11 @@ func TestFailedImportIsFinishedByTheNext(t *testing.T) {
 		return result
 	}
 	_, err := f.load(entries, "/a/")
-	if !errors.Is(err, rpctypes.ErrNoSpace) || !strings.Contains(err.Error(), "confirmed 128 of 385 changes") {
+	if !errors.Is(err, rpctypes.ErrNoSpace) || !strings.Contains(err.Error(), "confirmed 127 of 385 changes") {
 		t.Fatalf("got %v", err)
 	}
 	f.onWrite = nil
-	f.expect(entries, "/a/", Counts{Create: 2 * batchOpsMax, Delete: 1, Equal: batchOpsMax}, 3)
+	f.expect(entries, "/a/", Counts{Create: 3*batchOpsMax - witnessedOpsMax, Delete: 1, Equal: witnessedOpsMax}, 3)
 }
 
 func TestImportOfLargeValues(t *testing.T) {
@@ -212,11 +217,17 @@ func TestExportReadsOneRevision(t *testing.T) {
 	if err != nil || n != (Exported{Keys: 20, Bytes: int64(len(text)), Leased: 1}) || strings.Contains(text, "later") {
 		t.Errorf("got %+v, or a later value: %v", n, err)
 	}
-	_, err = Export(t.Context(), f.client, "", writerFunc(func([]byte) {
+	file, err := keyfile.Read(strings.NewReader(text))
+	if err != nil || len(file.Entries) != 20 {
+		t.Errorf("the export has %d keys: %v", len(file.Entries), err)
+	}
+	text = ""
+	_, err = Export(t.Context(), f.client, "", writerFunc(func(lines []byte) {
+		text += string(lines)
 		_, err := f.other.Compact(t.Context(), f.put("/b", ""))
 		f.must(err)
 	}))
-	if !errors.Is(err, rpctypes.ErrCompacted) {
-		t.Errorf("after a compaction, got %v", err)
+	if !errors.Is(err, rpctypes.ErrCompacted) || strings.Contains(text, keyfile.End) {
+		t.Errorf("after a compaction, got %v, or the last line of a whole export", err)
 	}
 }

@@ -47,6 +47,7 @@ type Undo struct {
 	keys      int64 // in the prefix at Before
 	changes   *os.File
 	batchOps  int
+	committer committer
 	stopWatch context.CancelFunc
 	watchDone chan struct{}
 
@@ -68,7 +69,8 @@ func Begin(ctx context.Context, client *clientv3.Client, prefix string, out io.W
 	}
 	u := &Undo{
 		Before: resp.Header.Revision, Cluster: resp.Header.ClusterId,
-		client: client, prefix: prefix, out: out, keys: resp.Count, batchOps: batchOpsMax,
+		client: client, prefix: prefix, out: out, keys: resp.Count, batchOps: witnessedOpsMax,
+		committer: committer{client: client, warnings: out},
 		watchDone: make(chan struct{}), own: map[int64]bool{}, lostDeletes: map[string]bool{}, failed: map[string]string{},
 	}
 	ctx, u.stopWatch = context.WithCancel(ctx)
@@ -106,6 +108,7 @@ func (u *Undo) Plan(ctx context.Context, state State, tempDir string) (n Counts,
 		}
 		*counters[c.Action]++
 		if c.Action == equal {
+			u.committer.offerWitness(c)
 			return nil
 		}
 		if err := u.list(c); err != nil || c.Action == skip {

@@ -14,8 +14,9 @@ import (
 
 // These limits fit etcd's defaults. write splits a batch that a cluster refuses.
 const (
-	batchOpsMax   = 128
-	batchBytesMax = 512 << 10
+	batchOpsMax     = 128
+	witnessedOpsMax = batchOpsMax - 1 // leaves room for the comparison of a witness
+	batchBytesMax   = 512 << 10
 )
 
 var errConflict = errors.New(concurrentWrite)
@@ -77,7 +78,7 @@ func (u *Undo) write(ctx context.Context, batch []change) error {
 	return u.write(ctx, batch[half:])
 }
 
-// commit sends a batch as one transaction. The compares prevent a retry from applying it twice.
+// commit sends a batch as one transaction, and records its revisions, so that the watch does not report them as conflicts.
 func (u *Undo) commit(ctx context.Context, batch []change) error {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -87,23 +88,18 @@ func (u *Undo) commit(ctx context.Context, batch []change) error {
 	if slices.ContainsFunc(batch, func(c change) bool { return u.failed[c.Key] != "" }) {
 		return errConflict
 	}
-	compares, ops := make([]clientv3.Cmp, len(batch)), make([]clientv3.Op, len(batch))
-	for i, c := range batch {
-		compares[i] = clientv3.Compare(clientv3.ModRevision(c.Key), "=", c.ModRevision)
-		ops[i] = c.op()
+	result, err := u.committer.commit(ctx, batch)
+	if result.fenced != 0 {
+		u.own[result.fenced] = true
 	}
-	attempts := 0
-	resp, err := retry(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		attempts++
-		return u.client.Txn(ctx).If(compares...).Then(ops...).Commit()
-	})
 	switch {
 	case err != nil:
 		return err
-	case resp.Succeeded:
-		u.own[resp.Header.Revision], u.written = true, resp.Header.Revision
+	case result.revision != 0:
+		u.own[result.revision] = true
+		u.written = result.revision
 		return nil
-	case attempts > 1:
+	case result.unanswered:
 		return u.confirm(ctx, batch)
 	}
 	return errConflict

@@ -20,6 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/services/keyfile"
 )
 
 // quartetKeys runs "quartet keys" against a target, which may be etcd, and returns its standard output.
@@ -37,6 +38,9 @@ func quartetKeys(t *testing.T, tg *target, input string, args ...string) string 
 	}
 	return string(out)
 }
+
+// exportOf returns the export that has the given lines.
+func exportOf(lines string) string { return keyfile.Begin + "\n" + lines + keyfile.End + "\n" }
 
 func readAllKeys(t *testing.T, tg *target) map[string]string {
 	t.Helper()
@@ -89,8 +93,8 @@ func TestKeysRoundTrip(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			quartetKeys(t, source, "surplus: 1", "import", "-")
-			quartetKeys(t, source, quartetKeys(t, other, "", "export"), "import", "-", "--prune=s")
+			quartetKeys(t, source, "a surplus key: 1", "import", "-")
+			quartetKeys(t, source, quartetKeys(t, other, "", "export"), "import", "-", "--prune=a")
 			if !maps.Equal(readAllKeys(t, source), want) {
 				t.Fatalf("seed %d: the keys have changed on their way back", seed)
 			}
@@ -119,7 +123,7 @@ func TestKeysWithLeasesAndFewPermissions(t *testing.T) {
 		if got := quartetKeys(t, tg, "/a/k: v\n/a/lock: stolen\n/c: v\n", "import", "-", "--prune=/a/", "--user=app:app"); got != want {
 			t.Errorf("the import prints %s", got)
 		}
-		if got := quartetKeys(t, tg, "", "export", "/a/", "--user=app:app"); got != "/a/k: v\n" {
+		if got := quartetKeys(t, tg, "", "export", "/a/", "--user=app:app"); got != exportOf("/a/k: v\n") {
 			t.Errorf("the export is %s", got)
 		}
 	}, harness.Compact, harness.Etcd34, harness.Etcd37)
@@ -142,7 +146,7 @@ func TestInitialKeysPrecedeTheFirstClient(t *testing.T) {
 		u.must(tg.client.Txn(u.ctx).Then(clientv3.OpPut("a", "edited"), clientv3.OpDelete("b")).Commit())
 		u.must(nil, tg.Halt(u.ctx))
 		u.must(nil, tg.Launch(u.ctx))
-		if got := quartetKeys(t, tg, "", "export"); got != "a: edited\n" {
+		if got := quartetKeys(t, tg, "", "export"); got != exportOf("a: edited\n") {
 			t.Errorf("after a restart, the keys are %s", got)
 		}
 		u.must(nil, tg.Halt(u.ctx))
@@ -159,7 +163,7 @@ func TestInitialKeysPrecedeTheFirstClient(t *testing.T) {
 		go func() { launched <- tg.Launch(u.ctx) }()
 		eventually(u.ctx, t, "a put succeeds", func() bool { return second(early.Put(u.ctx, "a", "early")) == nil })
 		u.must(nil, <-launched)
-		if got := quartetKeys(t, tg, "", "export"); got != "a: early\nb: \"2\"\n" {
+		if got := quartetKeys(t, tg, "", "export"); got != exportOf("a: early\nb: \"2\"\n") {
 			t.Errorf("after an early put, the keys are %s", got)
 		}
 	}, harness.Up, harness.Compact, harness.Split)
@@ -173,7 +177,7 @@ func TestInitialKeysWithAuth(t *testing.T) {
 		if _, err := tg.client.Get(slowContext(t), "a"); err == nil {
 			t.Error("a client without a user reads a key")
 		}
-		if got := quartetKeys(t, tg, "", "export", "--user=root:root"); got != "a: \"1\"\nb: \"2\"\n" {
+		if got := quartetKeys(t, tg, "", "export", "--user=root:root"); got != exportOf("a: \"1\"\nb: \"2\"\n") {
 			t.Errorf("the keys are %s", got)
 		}
 	}, harness.Compact)
