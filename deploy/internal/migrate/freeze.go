@@ -101,16 +101,18 @@ func Unfreeze(ctx context.Context, client *clientv3.Client) (wasFrozen bool, err
 			continue
 		}
 		if err := setAlarm(ctx, client, pb.AlarmRequest_DEACTIVATE, a.MemberID); err != nil {
-			return false, fmt.Errorf("deactivate the alarm: %w", err)
+			return false, fmt.Errorf("deactivate the alarm (the request may take effect nevertheless; repeat the abort): %w", err)
 		}
 		wasFrozen = true
 	}
 	return wasFrozen, nil
 }
 
+// setAlarm sends one request. It avoids the retries of clientv3, because an abandoned attempt could take effect after the
+// command has succeeded, and so reverse a later cut-over or abort.
 func setAlarm(ctx context.Context, client *clientv3.Client, action pb.AlarmRequest_AlarmAction, id uint64) error {
 	req := &pb.AlarmRequest{Action: action, MemberID: id, Alarm: pb.AlarmType_CORRUPT}
-	_, err := clientv3.RetryMaintenanceClient(client, client.ActiveConnection()).Alarm(ctx, req)
+	_, err := pb.NewMaintenanceClient(client.ActiveConnection()).Alarm(ctx, req)
 	return err
 }
 
