@@ -54,8 +54,8 @@ func backupRun() *cobra.Command {
 command continues where it stopped. If the source has compacted the next revision, was restored, or
 is another cluster, the command logs an error and begins a new chain.
 
-A change of users or roles causes a new base, usually within 10 seconds. Further changes within a
-day wait for 1 minute, doubling up to 4 hours. With auth enabled, the command needs the root role.
+The command checks the users and roles every 10 seconds, and saves them if they have changed. For etcd,
+that takes a new base. With auth enabled, the command needs the root role.
 
 One process writes to a target, and a second process is refused. After a process was killed, the
 next process waits 10 seconds before it takes the target over.`,
@@ -167,6 +167,7 @@ func (o *backupRunOptions) run(ctx context.Context, logOutput io.Writer) error {
 		return unreachable(err)
 	}
 	defer source.Close()
+	source.HTTPGet = getFromEndpoint
 	registry := daemon.NewRegistry()
 	writer := backup.NewWriter(o.Config, source, target, log, registry)
 	if o.metricsListen != "" {

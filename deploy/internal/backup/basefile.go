@@ -11,7 +11,6 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/services/progress"
 )
@@ -19,7 +18,7 @@ import (
 const copyBufferBytes = 256 << 10
 
 // packBase writes the snapshot to out as a base file. A base is too large for seal, which works in memory.
-func packBase(out io.Writer, name string, position follow.Position, snapshot string, to Recipients) error {
+func packBase(out io.Writer, name string, meta dataMeta, snapshot string, to Recipients) error {
 	in, err := os.Open(snapshot)
 	if err != nil {
 		return err
@@ -27,7 +26,7 @@ func packBase(out io.Writer, name string, position follow.Position, snapshot str
 	defer in.Close()
 	sum := sha256.New()
 	w := io.MultiWriter(out, sum)
-	if _, err := w.Write(encodeHeader(name, to.meta(name, position))); err != nil {
+	if _, err := w.Write(encodeHeader(name, meta)); err != nil {
 		return err
 	}
 	contents, err := to.encrypt(w)
@@ -51,8 +50,8 @@ func checkBase(ctx context.Context, target objects.Store, b baseFile) (dataMeta,
 	return readBase(ctx, target, b, nil, "", nil)
 }
 
-// readBase verifies a base, and writes its snapshot to path. After an error, that file must not be used. If path is
-// empty, readBase writes nothing and needs no identity.
+// readBase verifies a base or an auth file, and writes its snapshot to path. After an error, that file must not be used.
+// If path is empty, readBase writes nothing and needs no identity.
 func readBase(ctx context.Context, target objects.Store, b baseFile, ids Identities, path string, report progress.Func) (dataMeta, error) {
 	var meta dataMeta
 	var unpackErr error

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
@@ -17,11 +16,8 @@ import (
 const (
 	// maintainInterval is how often the writer checks whether a base is due.
 	maintainInterval = 250 * time.Millisecond
-	authPollInterval = 10 * time.Second
-	// These limits apply to the bases for changed users and roles; see authPause.
-	authPauseMin    = time.Minute
-	authPauseMax    = 4 * time.Hour
-	authPauseWindow = 24 * time.Hour
+	// baseCheckInterval is how often the writer checks that the target has the newest base.
+	baseCheckInterval = 10 * time.Second
 	// To bound the load on the source, no base follows another for basePauseFactor times the duration of its snapshot.
 	basePauseFactor = 4
 	// snapshotTimeout bounds the download of a snapshot, and catchUpTimeout the wait for the changes up to its revision.
@@ -52,7 +48,7 @@ func (w *Writer) beginChain(ctx context.Context, number int, previous *chainWrit
 	}
 	s.chain = newChainName(number, s.time, s.position.ClusterID)
 	w.status.sawSource(s.revision)
-	if err := s.pack(w.config.Recipients); err != nil {
+	if err := s.pack(w.config.Recipients, ""); err != nil {
 		return nil, err
 	}
 	putManifest := func(m manifest) error {
@@ -94,7 +90,7 @@ func (c *chainWriter) uploadFirstBase(ctx context.Context, s *snapshot) error {
 	return errors.Join(err, <-changesUploaded)
 }
 
-// download reads the version of the users and roles first, so that a change during the snapshot causes another base.
+// download reads the version of the users and roles first, so that the snapshot is at least as new as that version.
 // It repeats that cheap read while the source is down.
 func (w *Writer) download(ctx context.Context) (*snapshot, error) {
 	var auth string
@@ -115,34 +111,20 @@ func (w *Writer) download(ctx context.Context) (*snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	file := baseFile{revision: position.Revision, time: time.Now().Round(0), auth: auth}
+	file := baseFile{kind: kindBase, revision: position.Revision, time: time.Now().Round(0), auth: auth}
 	return &snapshot{baseFile: file, position: position, path: path, took: time.Since(start)}, nil
 }
 
-// authHash returns the hash of the source's users and roles, and records whether auth is enabled.
-func (w *Writer) authHash(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	version, exact, err := w.source.AuthVersion(ctx)
-	if err != nil {
-		return "", fmt.Errorf("read the users and roles: %w", err)
-	}
-	if !exact {
-		w.inexactAuth.Do(func() {
-			w.log.Warn("the source does not report password changes; a new password reaches the backup with the next base")
-		})
-	}
-	w.authEnabled = strings.HasSuffix(version, "enabled=true")
-	return authHash(version), nil
-}
-
-// pack replaces the snapshot, which is plain text, with the base file, and sets its size.
-func (s *snapshot) pack(to Recipients) error {
+// pack replaces the snapshot, which is plain text, with the base file, and sets its size. auth is the dataMeta.Auth of
+// the header.
+func (s *snapshot) pack(to Recipients, auth string) error {
+	meta := to.meta(s.name(), s.position, auth)
+	s.baseFile = s.withHeader(meta)
 	f, err := os.OpenFile(s.packedPath(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
-	if err = packBase(f, s.name(), s.position, s.path, to); err == nil {
+	if err = packBase(f, s.name(), meta, s.path, to); err == nil {
 		s.size, err = f.Seek(0, io.SeekCurrent)
 	}
 	return errors.Join(err, f.Close(), os.Remove(s.path))
@@ -161,56 +143,23 @@ func (w *Writer) uploadBase(ctx context.Context, s *snapshot) error {
 	return w.retryCostly(ctx, "uploading a base", func() error { return put(ctx, w.target, s.name(), f, s.size, baseCommitTimeout) })
 }
 
-// maintain polls the users and roles, checks the newest base, and takes each base that is due, until ctx ends.
+// maintain checks the newest base, and takes each base that is due, until ctx ends.
 func (c *chainWriter) maintain(ctx context.Context) {
-	var nextAuthPoll, nextCheck time.Time
+	var nextCheck time.Time
 	var checkPauses backoff
 	for clock.Sleep(ctx, maintainInterval) == nil {
-		if time.Now().After(nextAuthPoll) {
-			nextAuthPoll = time.Now().Add(authPollInterval)
-			c.pollAuth(ctx)
-		}
 		if time.Now().After(nextCheck) && !c.targetDown.Load() {
 			if read, err := c.checkNewestBase(ctx); err != nil {
 				c.failed(ctx, "checking the newest base", err)
 			} else if !read {
 				checkPauses = 0
 			}
-			nextCheck = time.Now().Add(max(authPollInterval, checkPauses.next()))
+			nextCheck = time.Now().Add(max(baseCheckInterval, checkPauses.next()))
 		}
 		if reason := c.baseDue(); reason != "" && time.Now().After(c.nextBase) {
 			_ = c.retryCostly(ctx, "taking a base", func() error { return c.addBase(ctx, reason) }) // the loop checks ctx
 		}
 	}
-}
-
-// pollAuth schedules a base if the users or roles have changed. That base does not wait if auth is enabled and the
-// previous read, if any, found it disabled, because a restore of the newest base might then admit everyone.
-func (c *chainWriter) pollAuth(ctx context.Context) {
-	wasEnabled := c.authEnabled
-	auth, err := c.authHash(ctx)
-	switch {
-	case err != nil:
-		c.failed(ctx, "checking whether a base is due", err)
-	case auth == c.bases[len(c.bases)-1].auth:
-	case c.authEnabled && !wasEnabled:
-		c.authBaseDue = time.Now()
-	case c.authBaseDue.IsZero():
-		c.authBaseDue = time.Now().Add(authPause(c.bases, time.Now()))
-		c.log.Info("users or roles changed; a restore lacks the change until the next base", "due", FormatTime(c.authBaseDue))
-	}
-}
-
-// authPause returns how long a base for changed users must still wait. The pause after the newest base doubles with each
-// recent base that has other users than its predecessor. The bases' names hold these facts, so a restart keeps the count.
-func authPause(bases []baseFile, now time.Time) (pause time.Duration) {
-	for i, b := range bases[1:] {
-		if b.auth != bases[i].auth && now.Sub(b.time) < authPauseWindow {
-			pause = min(max(2*pause, authPauseMin), authPauseMax)
-		}
-	}
-	age := max(now.Sub(bases[len(bases)-1].time), 0) // the clock may have been set back
-	return max(pause-age, 0)
 }
 
 // checkNewestBase sets baseNeeded if the newest base is missing or corrupt. It reports whether it had to read the base.
@@ -234,6 +183,7 @@ func (c *chainWriter) checkNewestBase(ctx context.Context) (read bool, err error
 // baseDue returns why the chain needs a base now, or "".
 func (c *chainWriter) baseDue() string {
 	newest := c.bases[len(c.bases)-1]
+	auth := c.auth.newest.Load()
 	switch bad := c.pruner.badNewest.Load(); {
 	case bad != nil && bad.Name == newest.name():
 		return bad.Error()
@@ -241,7 +191,7 @@ func (c *chainWriter) baseDue() string {
 		return "--base-interval has passed"
 	case c.config.BaseBytes > 0 && c.bytesSinceBase.Load() >= c.config.BaseBytes:
 		return "the changes exceed --base-bytes"
-	case !c.authBaseDue.IsZero() && !time.Now().Before(c.authBaseDue):
+	case auth.kind == kindAuthChange && !newest.covers(*auth):
 		return "users or roles changed"
 	}
 	return c.baseNeeded
@@ -251,6 +201,7 @@ func (c *chainWriter) baseDue() string {
 func (c *chainWriter) addBase(ctx context.Context, reason string) error {
 	defer os.RemoveAll(c.tempDir)
 	bytes := c.bytesSinceBase.Load()
+	auth := c.auth.newest.Load() // the snapshot begins later, so it holds this change
 	s, err := c.download(ctx)
 	if err != nil {
 		return err
@@ -259,18 +210,17 @@ func (c *chainWriter) addBase(ctx context.Context, reason string) error {
 	if s.revision < newest.revision {
 		return fmt.Errorf("the snapshot is at revision %d, before the previous base at revision %d", s.revision, newest.revision)
 	}
-	s.chain, s.time = c.name, later(s.time, newest.time.Add(1))
+	s.chain, s.time = c.name, later(s.time, later(newest.time, auth.time).Add(1))
 	if err := c.checkHistory(ctx, s.position); err != nil {
 		return err
 	}
-	if err := s.pack(c.config.Recipients); err != nil {
+	if err := s.pack(c.config.Recipients, auth.name()); err != nil {
 		return err
 	}
 	if err := c.uploadBase(ctx, s); err != nil {
 		return err
 	}
 	c.bases, c.baseNeeded, c.baseUnchecked = append(c.bases, s.baseFile), "", false
-	c.authBaseDue = time.Time{}
 	c.bytesSinceBase.Add(-bytes)
 	c.log.Info("base added", "revision", s.revision, "bytes", s.size, "reason", reason)
 	c.nextBase = time.Now().Add(basePauseFactor * s.took)

@@ -18,6 +18,8 @@ type head struct {
 	Revision int64
 	// File is the newest change file, if the chain has any.
 	File string
+	// Auth is the newest auth file, or a base if the chain has no auth file.
+	Auth string `json:",omitempty"`
 	// Time is a moment up to which every revision that had reached the writer was uploaded.
 	Time time.Time
 }
@@ -107,6 +109,10 @@ func isListed(ctx context.Context, target objects.Store, name string) (bool, err
 
 func listBases(ctx context.Context, target objects.Store, chain string) iter.Seq2[baseFile, error] {
 	return listFiles(ctx, target, chain, basesDir, "", parseBase)
+}
+
+func listAuthFiles(ctx context.Context, target objects.Store, chain string) iter.Seq2[baseFile, error] {
+	return listFiles(ctx, target, chain, authDir, "", parseBase)
 }
 
 // listChanges lists the change files that end after the revision, in the order of their last revisions.

@@ -17,6 +17,7 @@ type chainWriter struct {
 	name           string
 	buffer         *buffer
 	bytesSinceBase atomic.Int64
+	auth           authTracker
 
 	// uploaded belongs to the goroutine that uploads the changes.
 	uploaded head
@@ -28,13 +29,15 @@ type chainWriter struct {
 	// These fields belong to the goroutine that takes bases.
 	bases         []baseFile
 	nextBase      time.Time
-	authBaseDue   time.Time // when changed users and roles get their base; zero if they are unchanged
-	baseNeeded    string    // the reason for a base that is due, or empty
-	baseUnchecked bool      // the newest base is from an earlier process and has not been read
+	baseNeeded    string // the reason for a base that is due, or empty
+	baseUnchecked bool   // the newest base is from an earlier process and has not been read
 }
 
 func newChainWriter(w *Writer, bases []baseFile, position follow.Position, h head) *chainWriter {
-	return &chainWriter{Writer: w, name: h.Chain, bases: bases, uploaded: h, buffer: newBuffer(position, h.Time)}
+	c := &chainWriter{Writer: w, name: h.Chain, bases: bases, uploaded: h, buffer: newBuffer(position, h.Time)}
+	newest := bases[len(bases)-1]
+	c.auth.newest.Store(&newest)
+	return c
 }
 
 // run returns nil when ctx has ended or the source cannot continue the chain, and all changes are uploaded.
@@ -65,7 +68,8 @@ func (c *chainWriter) run(ctx, uploads context.Context) error {
 	return c.writeManifest(uploads)
 }
 
-// drain waits until the stream has delivered the writes that the source acknowledged before the request to stop.
+// drain waits until the stream has delivered the writes that the source acknowledged before the request to stop. It
+// then checks the users and roles for the last time.
 func (c *chainWriter) drain(streaming context.Context) {
 	ctx, cancel := context.WithTimeout(streaming, drainTimeout)
 	defer cancel()
@@ -73,8 +77,11 @@ func (c *chainWriter) drain(streaming context.Context) {
 	for err == nil && c.buffer.position().Revision < revision {
 		err = clock.Sleep(ctx, retryMin)
 	}
+	if err == nil {
+		err = c.checkAuth(ctx, c.buffer.position(), 0)
+	}
 	if err != nil && streaming.Err() == nil {
-		c.log.Warn("reading the source's last revisions failed; the next start continues with them", "error", err)
+		c.log.Warn("reading the source's last changes failed; the next start continues with them", "error", err)
 	}
 }
 
@@ -105,6 +112,9 @@ func (c *chainWriter) stream(ctx context.Context) {
 				first = false
 			}
 			c.status.sawSource(batch.SourceRevision)
+			if err := c.checkAuth(ctx, batch.Position, authCheckInterval); err != nil {
+				return err
+			}
 			return c.buffer.add(ctx, batch)
 		})
 		if reason := chainEnd(err); reason != "" {
@@ -140,12 +150,13 @@ func (c *chainWriter) upload(ctx context.Context, flush bool) error {
 	if !ok {
 		return nil
 	}
+	c.uploaded.Auth = c.auth.newest.Load().name()
 	if len(p.contents) > 0 {
 		p.file.chain = c.name
 		name := p.file.name()
 		var data []byte
 		err := c.retry(ctx, "uploading changes", func() (err error) {
-			if data, err = sealChanges(name, p.position, p.contents, c.config.Recipients); err != nil {
+			if data, err = sealData(name, p.position, c.uploaded.Auth, p.contents, c.config.Recipients); err != nil {
 				return err
 			}
 			return putBytes(ctx, c.target, name, data)

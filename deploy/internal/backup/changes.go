@@ -65,16 +65,16 @@ func appendNumbers(b []byte, numbers ...int64) []byte {
 	return b
 }
 
-// sealChanges returns a complete change file.
-func sealChanges(name string, position follow.Position, records []byte, to Recipients) ([]byte, error) {
+// sealData returns a complete change file or auth file. auth is the dataMeta.Auth of its header.
+func sealData(name string, position follow.Position, auth string, plain []byte, to Recipients) ([]byte, error) {
 	var contents bytes.Buffer
 	w, err := to.encrypt(&contents)
 	if err != nil {
 		return nil, err
 	}
-	_, err = w.Write(compressor.EncodeAll(records, nil))
+	_, err = w.Write(compressor.EncodeAll(plain, nil))
 	err = errors.Join(err, w.Close())
-	return seal(name, to.meta(name, position), contents.Bytes()), err
+	return seal(name, to.meta(name, position, auth), contents.Bytes()), err
 }
 
 // checkChanges verifies a change file. Without identities, it does not decode encrypted contents.

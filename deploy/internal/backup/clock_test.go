@@ -30,7 +30,7 @@ func TestPruningIgnoresTheSlowClockOfALaterChain(t *testing.T) {
 		f.must(err)
 		s.time = s.time.Add(-48 * time.Hour)
 		s.chain = newChainName(2, s.time, f.source.cluster)
-		f.must(s.pack(Recipients{}))
+		f.must(s.pack(Recipients{}, ""))
 		f.must(f.writer.uploadBase(f.Context(), s))
 		f.config.Retention = time.Hour
 		f.record(4)

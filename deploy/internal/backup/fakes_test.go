@@ -162,10 +162,14 @@ type fakeSource struct {
 	compacted int64
 	ttls      map[int64]int64
 	auth      string
-	down      bool
-	delivered int64
+	// exportsAuth is false for a source like etcd.
+	exportsAuth bool
+	down        bool
+	delivered   int64
 	// onSnapshot runs at the start of each snapshot.
 	onSnapshot func()
+	// snapshotDelay is added to the download of a snapshot.
+	snapshotDelay time.Duration
 }
 
 func newFakeSource() *fakeSource {
@@ -221,13 +225,22 @@ func (s *fakeSource) Snapshot(_ context.Context, _, path string, _ progress.Func
 	st := s.at(s.revision())
 	s.with(func() { position = s.positionLocked(st.Rev) })
 	data, _ := json.Marshal(st)
-	time.Sleep(20 * time.Millisecond)
+	time.Sleep(20*time.Millisecond + s.snapshotDelay)
 	return position, os.WriteFile(path, data, 0o600)
 }
 
-func (s *fakeSource) AuthVersion(context.Context) (version string, exact bool, err error) {
+func (s *fakeSource) PasswordVersion(context.Context) (version string, exact bool, err error) {
 	s.with(func() { version = s.auth })
 	return version, true, nil
+}
+
+func (s *fakeSource) AuthSnapshot(context.Context) (file []byte, err error) {
+	s.with(func() {
+		if s.exportsAuth {
+			file, err = json.Marshal(state{Auth: s.auth})
+		}
+	})
+	return file, err
 }
 
 func (s *fakeSource) Revision(context.Context) (int64, error) { return s.revision(), nil }

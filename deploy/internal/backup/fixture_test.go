@@ -118,6 +118,17 @@ func (f *fixture) restore(target objects.Store, point Point) (*state, Restored, 
 		f.must(err)
 		return st, json.Unmarshal(data, st)
 	}, nil)
+	if err != nil {
+		return st, result, err
+	}
+	err = plan.RestoreAuth(f.Context(), &result, path, func(path string) error {
+		data, err := os.ReadFile(path)
+		f.must(err)
+		var other state
+		err = json.Unmarshal(data, &other)
+		st.Auth = other.Auth
+		return err
+	}, nil)
 	return st, result, err
 }
 

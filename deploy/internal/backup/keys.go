@@ -42,11 +42,14 @@ func NewRecipients(keys []age.Recipient) (Recipients, error) {
 	return r, err
 }
 
-// dataMeta is in the header of a base or a change file. It is not encrypted, so a writer resumes without a private key.
+// dataMeta is the header of a file with contents. It is not encrypted, so a writer resumes without a private key.
 type dataMeta struct {
 	follow.Position
 	// Recipients is the fingerprint of the public keys, or empty if the contents are not encrypted.
 	Recipients string `json:",omitempty"`
+	// Auth names the newest auth file that was uploaded before this file was begun, or a base if there is none. It is empty
+	// in the first base of a chain, and in the files of releases up to 0.9.0.
+	Auth string `json:",omitempty"`
 }
 
 func (m dataMeta) encrypted() bool { return m.Recipients != "" }
@@ -59,8 +62,8 @@ func (r Recipients) fingerprint() string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-func (r Recipients) meta(name string, position follow.Position) dataMeta {
-	return dataMeta{Position: r.mask(name, position), Recipients: r.fingerprint()}
+func (r Recipients) meta(name string, position follow.Position, auth string) dataMeta {
+	return dataMeta{Position: r.mask(name, position), Recipients: r.fingerprint(), Auth: auth}
 }
 
 // mask hides the witness of an encrypted file, and a second call reveals it again. The witness is a hash of keys and

@@ -68,7 +68,7 @@ func TestEncryptedFileHidesContentsAndWitness(t *testing.T) {
 		f.newKey()
 		secret := make([]byte, 32) // random bytes pass the compressor unchanged
 		rand.Read(secret)
-		data, err := sealChanges("name", follow.Position{Witness: secret}, secret, f.config.Recipients)
+		data, err := sealData("name", follow.Position{Witness: secret}, "", secret, f.config.Recipients)
 		f.must(err)
 		var meta dataMeta
 		_, err = unseal("name", data, &meta)

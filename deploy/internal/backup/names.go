@@ -16,6 +16,7 @@ const (
 	chainPrefix  = "chain-"
 	manifestName = "/manifest"
 	basesDir     = "/bases/"
+	authDir      = "/auth/"
 	changesDir   = "/changes/"
 	// nameTime has a fixed width, so names sort by time.
 	nameTime = "20060102T150405.000000000Z"
@@ -40,26 +41,45 @@ func chainNumber(name string) int {
 	return number
 }
 
-// baseFile describes a base snapshot.
+// fileKind is the extension of a baseFile.
+type fileKind string
+
+const (
+	kindBase fileKind = ".base"
+	// kindAuth is an auth file with a snapshot that has only the users and roles.
+	kindAuth fileKind = ".auth"
+	// kindAuthChange is an auth file without contents. It records a change that only a later base holds.
+	kindAuthChange fileKind = ".changed"
+)
+
+// baseFile describes a base, or an auth file, which has the same format.
 type baseFile struct {
 	chain    string
-	revision int64
+	kind     fileKind
+	revision int64     // of an auth file: the last revision that the writer had read before it noticed the change
 	time     time.Time // when the download from the source ended
 	auth     string
 	size     int64
+	// authTime is the time of the newest auth file whose change this file holds. It is zero until withHeader sets it.
+	authTime time.Time
 }
 
 func (b baseFile) name() string {
-	return fmt.Sprintf("%s%s%019d-%s-%s.base", b.chain, basesDir, b.revision, b.time.UTC().Format(nameTime), b.auth)
+	dir := authDir
+	if b.kind == kindBase {
+		dir = basesDir
+	}
+	return fmt.Sprintf("%s%s%019d-%s-%s%s", b.chain, dir, b.revision, b.time.UTC().Format(nameTime), b.auth, b.kind)
 }
 
 // parseBase accepts exactly the names that baseFile.name returns.
 func parseBase(chain, name string, size int64) (baseFile, bool) {
-	parts := strings.Split(strings.TrimSuffix(path.Base(name), ".base"), "-")
-	if len(parts) != 3 {
+	kind := fileKind(path.Ext(name))
+	parts := strings.Split(strings.TrimSuffix(path.Base(name), string(kind)), "-")
+	if len(parts) != 3 || kind != kindBase && kind != kindAuth && kind != kindAuthChange {
 		return baseFile{}, false
 	}
-	b := baseFile{chain: chain, revision: parseRevision(parts[0]), time: parseTime(parts[1]), auth: parts[2], size: size}
+	b := baseFile{chain: chain, kind: kind, revision: parseRevision(parts[0]), time: parseTime(parts[1]), auth: parts[2], size: size}
 	return b, len(b.auth) == len(authHash("")) && b.name() == name
 }
 

@@ -21,12 +21,11 @@ type fetched struct {
 	done chan struct{}
 }
 
-func (f *fetched) decode(ids Identities) ([]record, error) {
+func (f *fetched) decode(ids Identities) ([]record, dataMeta, error) {
 	if f.err != nil {
-		return nil, f.err
+		return nil, dataMeta{}, f.err
 	}
-	records, _, err := decodeChanges(f.changeFile, f.data, ids)
-	return records, err
+	return decodeChanges(f.changeFile, f.data, ids)
 }
 
 // prefetch downloads the files concurrently and yields them in order. It yields an error if the listing fails.

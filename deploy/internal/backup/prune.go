@@ -32,12 +32,12 @@ type pruner struct {
 	manifests sync.Mutex
 	oldest    string // the oldest base that is kept
 
-	intact map[string]bool // the result for each base that was read
-	done   string          // the base up to which pruning is complete
+	intact map[string]*dataMeta // the header of each base that was read, or nil if the base is corrupt
+	done   string               // the base up to which pruning is complete
 }
 
 func newPruner(w *Writer) *pruner {
-	return &pruner{Writer: w, baseAdded: make(chan struct{}, 1), freed: make(chan struct{}, 1), intact: map[string]bool{}}
+	return &pruner{Writer: w, baseAdded: make(chan struct{}, 1), freed: make(chan struct{}, 1), intact: map[string]*dataMeta{}}
 }
 
 // run prunes whenever a base leaves the retention period, until ctx ends.
@@ -78,8 +78,8 @@ func (p *pruner) prune(ctx context.Context) (time.Duration, error) {
 		if err := p.check(ctx, b, i == len(bases)-1); err != nil {
 			return 0, err
 		}
-		if p.intact[b.name()] && b.size > 0 {
-			return wait, p.pruneBefore(ctx, chains, b)
+		if meta := p.intact[b.name()]; meta != nil && b.size > 0 {
+			return wait, p.pruneBefore(ctx, chains, b.withHeader(*meta))
 		}
 	}
 	return wait, nil
@@ -107,17 +107,19 @@ func (p *pruner) check(ctx context.Context, b baseFile, newest bool) error {
 	if _, known := p.intact[b.name()]; known {
 		return nil
 	}
-	_, err := checkBase(ctx, p.target, b)
+	meta, err := checkBase(ctx, p.target, b)
 	if problem, bad := errors.AsType[*FileError](err); bad {
 		p.status.errors.Inc()
 		p.log.Error("reading a base failed; pruning keeps an older base", "error", err)
 		if newest {
 			p.badNewest.Store(problem)
 		}
+		p.intact[b.name()] = nil
+		return nil
 	} else if err != nil {
 		return err
 	}
-	p.intact[b.name()] = err == nil
+	p.intact[b.name()] = &meta
 	return nil
 }
 
@@ -152,7 +154,7 @@ func (p *pruner) pruneBefore(ctx context.Context, chains []*chain, keep baseFile
 		}
 	}
 	p.done = keep.name()
-	maps.DeleteFunc(p.intact, func(name string, _ bool) bool { return name < p.done })
+	maps.DeleteFunc(p.intact, func(name string, _ *dataMeta) bool { return name < p.done })
 	return nil
 }
 
@@ -171,13 +173,14 @@ func (p *pruner) trimManifest(ctx context.Context, keep baseFile) error {
 
 func (p *pruner) deleteChain(ctx context.Context, name string) error {
 	_ = p.putManifest(ctx, name, manifest{Pruned: true}) // a full target refuses this mark, which only readers need
-	if err := p.deleteFiles(ctx, baseFile{chain: name, revision: math.MaxInt64}); err != nil {
+	if err := p.deleteFiles(ctx, baseFile{chain: name, kind: kindBase, revision: math.MaxInt64}); err != nil {
 		return err
 	}
 	return p.delete(ctx, name+manifestName)
 }
 
-// deleteFiles deletes the bases and the change files of a chain that precede the base.
+// deleteFiles deletes the bases and the change files of a chain that precede the base, and the auth files that the base
+// makes unnecessary. A base at the highest possible revision stands for the deletion of all files.
 func (w *Writer) deleteFiles(ctx context.Context, keep baseFile) error {
 	var deletes errgroup.Group
 	deletes.SetLimit(deletesMax)
@@ -201,6 +204,15 @@ func (w *Writer) deleteFiles(ctx context.Context, keep baseFile) error {
 			break
 		}
 		remove(b.name())
+	}
+	for file, err := range listAuthFiles(ctx, w.target, keep.chain) {
+		if err != nil {
+			fail(err)
+		}
+		if ctx.Err() != nil || keep.revision < math.MaxInt64 && !keep.covers(file) {
+			break
+		}
+		remove(file.name())
 	}
 	for file, err := range listChanges(ctx, w.target, keep.chain, 0) {
 		if err != nil {

@@ -34,18 +34,23 @@ type Restored struct {
 	Revision    int64
 	// Time is when the revision reached the backup, or when the base was taken if no revision was applied to it.
 	Time time.Time
-	// BaseTime is when the base was taken. The restored users and roles are those of the base.
-	BaseTime time.Time
+	// AuthTime is when the restored users and roles were saved.
+	AuthTime time.Time
 	// Earlier is the reason why the point was not reached. It is nil unless Point.AcceptEarlier is set.
 	Earlier error
 	// Warnings describe newer bases that could not be used, and a time at which the backup was behind the source.
 	Warnings []error
+
+	// These fields are for RestoreAuth.
+	base, newestBase baseFile        // the base that was used, and the newest one at or before the point
+	authNamed        map[string]bool // the dataMeta.Auth of the change files that were read
 }
 
 // Restore downloads a base to the path snapshot, calls open once to load it, and applies the changes up to the point.
-// The caller finishes or discards the Importer, and removes the snapshot.
+// A caller that needs the users and roles calls RestoreAuth next. The caller finishes or discards the Importer, and
+// removes the snapshot.
 func (p *Plan) Restore(ctx context.Context, snapshot string, open func() (Importer, error), report progress.Func) (Restored, error) {
-	result := Restored{Chain: p.chain.name}
+	result := Restored{Chain: p.chain.name, authNamed: map[string]bool{}}
 	if err := p.fetchBase(ctx, snapshot, &result, report); err != nil {
 		return result, err
 	}
@@ -73,26 +78,24 @@ func (p *Plan) Restore(ctx context.Context, snapshot string, open func() (Import
 // fetchBase downloads the newest intact base at or before the point, and records that base in result.
 func (p *Plan) fetchBase(ctx context.Context, snapshot string, result *Restored, report progress.Func) error {
 	var problems []error
-	var wantedAuth string
 	for _, b := range slices.Backward(p.chain.bases) {
 		if !p.includes(b.revision, b.time) {
 			continue
 		}
-		if wantedAuth == "" {
-			wantedAuth = b.auth
+		if len(problems) == 0 {
+			result.newestBase = b
 		}
-		if _, err := readBase(ctx, p.target, b, p.Identities, snapshot, report); isFileError(err) {
+		meta, err := readBase(ctx, p.target, b, p.Identities, snapshot, report)
+		if isFileError(err) {
 			problems = append(problems, err)
 			continue
 		} else if err != nil {
 			return err
 		}
-		result.Base, result.Revision, result.Time, result.BaseTime = b.name(), b.revision, b.time, b.time
+		result.Base, result.Revision, result.Time, result.AuthTime = b.name(), b.revision, b.time, b.time
+		result.base = b.withHeader(meta)
 		for _, problem := range problems {
 			result.Warnings = append(result.Warnings, fmt.Errorf("%w; an older base was used", problem))
-		}
-		if b.auth != wantedAuth {
-			result.Warnings = append(result.Warnings, fmt.Errorf("users or roles changed after %s, and these changes are not restored", FormatTime(b.time)))
 		}
 		return nil
 	}
@@ -115,7 +118,7 @@ func (p *Plan) applyChanges(ctx context.Context, store Importer, result *Restore
 		if f.last < next {
 			continue
 		}
-		records, err := f.decode(p.Identities)
+		records, meta, err := f.decode(p.Identities)
 		if isFileError(err) && f.first == next && !p.includes(next, f.firstTime) {
 			return nil // the file's name shows that the restore does not need the file
 		}
@@ -135,6 +138,7 @@ func (p *Plan) applyChanges(ctx context.Context, store Importer, result *Restore
 			continue
 		}
 		obstacle, skipped = nil, 0
+		result.authNamed[meta.Auth] = true
 		for _, r := range records[next-f.first:] {
 			if !p.includes(r.revision, r.time) {
 				if !p.point.Time.IsZero() && p.point.Time.Sub(r.earliest) > timeUncertaintyMax {

@@ -111,10 +111,12 @@ func TestRestoreFallsBackToAnOlderBase(t *testing.T) {
 		for _, corrupt := range corruptions {
 			target := f.target.clone()
 			corrupt(target.files, bases[1])
-			_, result := f.wantRestore(target, Point{}, 9)
-			f.wantError(errors.Join(result.Warnings...), bases[1], "users or roles changed")
+			_, _, err := f.restore(target, Point{})
+			f.wantError(err, bases[1], "--accept-old-users")
+			_, result := f.wantRestore(target, Point{AcceptOldUsers: true}, 9)
+			f.wantError(errors.Join(result.Warnings...), bases[1], "lacks a change of users")
 			corrupt(target.files, bases[0])
-			_, _, err := f.restore(target, Point{AcceptEarlier: true})
+			_, _, err = f.restore(target, Point{AcceptEarlier: true})
 			f.wantError(err, bases...)
 		}
 	})

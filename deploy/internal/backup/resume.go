@@ -57,12 +57,27 @@ func (w *Writer) resume(ctx context.Context, previous head) (*chainWriter, int, 
 		w.log.Warn("the newest files of the chain are lost; reading their revisions from the source again", "file", c.head.File)
 		w.status.advance(c.head, c.head.Time)
 	}
+	authFiles, err := c.authFiles(ctx, w.target, nil)
+	if err != nil {
+		return nil, number, err
+	}
+	h.Auth = c.head.Auth
 	w.status.advance(h, h.Time)
 	cw := newChainWriter(w, c.bases, position, h)
+	if len(authFiles) > 0 {
+		cw.auth.newest.Store(&authFiles[len(authFiles)-1])
+	}
 	cw.bytesSinceBase.Store(bytes)
 	cw.baseUnchecked = h.File != ""
 	if len(listed) > 1 || len(listed) == 1 && listed[0].from > base.revision {
 		cw.baseNeeded = "a change file is missing"
+	}
+	if auth := cw.auth.newest.Load(); auth.kind == kindAuth && !base.covers(*auth) {
+		if _, err := checkBase(ctx, w.target, *auth); isFileError(err) {
+			cw.baseNeeded = err.Error()
+		} else if err != nil {
+			return nil, number, err
+		}
 	}
 	if err := cw.writeManifest(ctx); err != nil {
 		return nil, number, err

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
@@ -76,9 +77,15 @@ func verifyDespitePruning(ctx context.Context, target objects.Store, c *chain, i
 
 func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identities, report progress.Func) (Verification, error) {
 	v := Verification{Chains: 1}
-	for _, b := range c.bases {
+	authFiles, err := c.authFiles(ctx, target, nil)
+	if err != nil {
+		return v, err
+	}
+	named := map[string]bool{}
+	var oldest baseFile // the oldest intact base
+	for _, b := range slices.Concat(c.bases, authFiles) {
 		if b.size == 0 {
-			continue // chain.missing reports it
+			continue // it is reported below
 		}
 		meta, err := readBase(ctx, target, b, ids, "", report)
 		if isFileError(err) {
@@ -87,7 +94,14 @@ func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identi
 			return v, err
 		}
 		v.Undecrypted = v.Undecrypted || !ids.canTry(meta)
-		v.Bases, v.Bytes = v.Bases+1, v.Bytes+b.size
+		v.Bytes += b.size
+		named[meta.Auth] = true
+		if b.kind == kindBase {
+			v.Bases++
+			if err == nil && oldest.size == 0 {
+				oldest = b.withHeader(meta)
+			}
+		}
 	}
 	var listed spans
 	for f, err := range prefetch(ctx, target, listChanges(ctx, target, c.name, c.start())) {
@@ -95,7 +109,9 @@ func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identi
 			return v, err
 		}
 		if err = f.err; err == nil {
-			_, err = checkChanges(f.changeFile, f.data, ids)
+			var meta dataMeta
+			meta, err = checkChanges(f.changeFile, f.data, ids)
+			named[meta.Auth] = true
 		}
 		if isFileError(err) {
 			v.Problems = append(v.Problems, err)
@@ -110,5 +126,13 @@ func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identi
 		v.Revisions += run.to - max(run.from, c.start())
 	}
 	v.Problems = append(v.Problems, c.missing(listed)...)
+	if authFiles, err = c.authFiles(ctx, target, named); err != nil {
+		return v, err
+	}
+	for _, f := range authFiles {
+		if f.size == 0 && !oldest.covers(f) { // pruning deletes the files that the oldest base covers
+			v.Problems = append(v.Problems, &FileError{Name: f.name(), Problem: "is missing or empty"})
+		}
+	}
 	return v, nil
 }

@@ -34,7 +34,8 @@ type Source interface {
 	Snapshot(ctx context.Context, endpoint, path string, report progress.Func) (follow.Position, error)
 	Stream(ctx context.Context, from follow.Position, known []int64, handle func(follow.Batch) error) error
 	Revision(ctx context.Context) (int64, error)
-	AuthVersion(ctx context.Context) (version string, exact bool, err error)
+	PasswordVersion(ctx context.Context) (version string, exact bool, err error)
+	AuthSnapshot(ctx context.Context) ([]byte, error)
 	Leases(ctx context.Context, endpoint string) ([]int64, error)
 }
 
@@ -58,7 +59,6 @@ type Writer struct {
 	lock        *lock
 	tempDir     string
 	inexactAuth sync.Once
-	authEnabled bool        // at the last authHash
 	targetDown  atomic.Bool // the last heartbeat failed
 }
 

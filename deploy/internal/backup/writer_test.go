@@ -217,14 +217,13 @@ func TestBasesFollowAuthAndSize(t *testing.T) {
 		stop := f.start()
 		before := time.Now()
 		f.source.with(func() { f.source.auth = "while running" })
-		time.Sleep(3 * authPollInterval)
+		time.Sleep(3 * authCheckInterval)
 		f.must(stop())
 		wantAuth("while running", 2)
 		if got, _ := f.wantRestore(f.target, Point{Time: before}, 1); got.Auth != "" {
 			f.Fatalf("a base after the point was used: %v", got)
 		}
 		f.source.auth = "while stopped"
-		time.Sleep(authPauseMin)
 		f.record(4)
 		wantAuth("while stopped", 3)
 		f.config.BaseBytes = 1

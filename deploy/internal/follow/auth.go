@@ -12,7 +12,6 @@ import (
 )
 
 // AuthVersion returns a text that changes whenever the users, the roles or the enabled flag change.
-// The text ends in "enabled=true" or "enabled=false".
 // exact is false if a changed password could go unnoticed, which is the case if there are users
 // and the cluster may have members of etcd 3.4.
 // On etcd, each call adds an entry to the Raft log; on etcd 3.4, also one for each user and role.

@@ -2,9 +2,11 @@ package follow
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,6 +34,9 @@ type Position struct {
 
 // Source is a cluster to read from. Its methods are safe for concurrent use.
 type Source struct {
+	// HTTPGet requests a route of an endpoint, for PasswordVersion. The caller may set it before the first call.
+	HTTPGet func(ctx context.Context, endpoint, route string, secure *tls.Config) (*http.Response, error)
+
 	config clientv3.Config
 	client *clientv3.Client
 	log    *slog.Logger

@@ -150,7 +150,7 @@ func (r *Auto) stage(ctx context.Context, engine string, log *slog.Logger) (err 
 		log.Warn("the backup has a problem that did not prevent the restore", "err", warning)
 	}
 	log.Info("restored the backup", "chain", result.Chain, "revision", result.Revision, "as_of", backup.FormatTime(result.Time),
-		"users_and_roles_as_of", backup.FormatTime(result.BaseTime))
+		"users_and_roles_as_of", backup.FormatTime(result.AuthTime))
 	return nil
 }
 

@@ -14,6 +14,9 @@ import (
 	"github.com/quartet-kv/quartet/stored"
 )
 
+// baseName is the temporary file that holds a downloaded snapshot.
+const baseName = "base.db"
+
 // Backup is one restore from a backup. After the restore, Store.Bump is the bump that was applied.
 type Backup struct {
 	Options
@@ -60,9 +63,10 @@ func (o *Backup) ToSnapshot(ctx context.Context, plan *backup.Plan, file string)
 	return result, err
 }
 
-// Load restores into an unfinished store in dir, and downloads the base into tempDir. The caller closes the store.
+// Load restores the keys into an unfinished store in dir, and downloads the base into tempDir. The caller closes
+// the store.
 func (o Options) Load(ctx context.Context, plan *backup.Plan, dir, tempDir string) (store *stored.Import, result backup.Restored, err error) {
-	o.Store.DataDir, o.Store.File = dir, filepath.Join(tempDir, "base.db")
+	o.Store.DataDir, o.Store.File = dir, filepath.Join(tempDir, baseName)
 	result, err = plan.Restore(ctx, o.Store.File, func() (_ backup.Importer, err error) {
 		store, err = stored.OpenImport(o.Store, daemon.NewLog("warn"), o.Progress)
 		return store, err
@@ -80,7 +84,7 @@ func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*i
 		if w == work[0] {
 			first = result
 		}
-		if err == nil && (result.Base != first.Base || result.Revision != first.Revision) {
+		if err == nil && (result.Base != first.Base || result.Revision != first.Revision || !result.AuthTime.Equal(first.AuthTime)) {
 			err = errors.New("the backup's files changed during the restore, so the members would differ; run the command again")
 		}
 		return info, err
@@ -106,6 +110,9 @@ func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir
 	store, result, err := o.Load(ctx, plan, cmp.Or(dir, filepath.Join(temp, install.StoreDir)), temp)
 	if err != nil {
 		return result, info, err
+	}
+	if err := plan.RestoreAuth(ctx, &result, filepath.Join(temp, baseName), store.ReplaceAuth, o.Progress); err != nil {
+		return result, info, errors.Join(err, store.Close())
 	}
 	o.settleBump(ctx, plan, &result)
 	store.SetBump(o.Store.Bump)

@@ -9,7 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/auth"
 )
 
 func TestChangedPasswordIsRestored(t *testing.T) {
@@ -21,21 +22,18 @@ func TestChangedPasswordIsRestored(t *testing.T) {
 		f.ok(f.client.UserAdd(f.ctx, "shop", oldPassword))
 		f.ok(f.client.AuthEnable(f.ctx))
 		f.client = f.connect(f.source, "root", rootPassword)
-		flags := []string{"--user=root:" + rootPassword}
-		if f.source.Kind() == harness.Etcd34 { // it does not report the change, which therefore waits for a regular base
-			flags = append(flags, "--base-interval=5s")
-		}
-		f.startBackup(flags...)
+		f.startBackup("--user=root:" + rootPassword)
 		before := f.write(20)
 		f.write(5)
 		f.catchUp()
 
 		f.ok(f.client.UserChangePassword(f.ctx, "shop", newPassword))
-		bases := 1 // without the new password
-		if f.source.Kind() == harness.Etcd34 {
-			bases = f.bases() + 1 // a regular base may have begun before the change
-		}
-		f.waitFor("a base with the new password", func() bool { return f.bases() > bases })
+		f.waitFor("the backup of the new password", func() bool {
+			if f.source.Kind().Quartet() {
+				return strings.Contains(f.source.Log(backupProcess), "users or roles changed")
+			}
+			return f.bases() > 1
+		})
 		f.write(20)
 		after := f.catchUp()
 
@@ -50,10 +48,34 @@ func TestChangedPasswordIsRestored(t *testing.T) {
 				f.t.Errorf("revision %d: the login with %s returned %v", c.revision, c.refused, err)
 			}
 		}
+		if f.source.Kind().Quartet() {
+			if f.bases() != 1 {
+				f.t.Errorf("the backup took %d bases", f.bases())
+			}
+			f.checkExport(f.connect(f.source, "shop", newPassword))
+		}
 		if log := f.source.Log(backupProcess); strings.Contains(log, rootPassword) {
 			f.t.Errorf("the backup logged its password:\n%s", log)
 		}
 	})
+}
+
+// checkExport checks that only root gets the password hashes, and that nobody gets the key that signs tokens.
+func (f *fixture) checkExport(notRoot *clientv3.Client) {
+	export := func(client *clientv3.Client) (*gatewaypb.ExportUsersResponse, error) {
+		return gatewaypb.NewUsersClient(client.ActiveConnection()).Export(f.ctx, &gatewaypb.ExportUsersRequest{})
+	}
+	for _, client := range []*clientv3.Client{notRoot, f.connect(f.source, "", "")} {
+		if _, err := export(client); !errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) && !errors.Is(rpctypes.Error(err), rpctypes.ErrUserEmpty) {
+			f.t.Errorf("the export for %q returned %v", client.Username, err)
+		}
+	}
+	response, err := export(f.client)
+	f.must(err)
+	state, err := auth.Decode(response.State)
+	if f.must(err); len(state.Secret) > 0 {
+		f.t.Error("the export has the key that signs tokens")
+	}
 }
 
 func TestSourceWithTLS(t *testing.T) {

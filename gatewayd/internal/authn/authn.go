@@ -143,6 +143,7 @@ type Guard struct {
 	clock              auth.Clock
 	etcdserverpb.UnsafeAuthServer
 	gatewaypb.UnsafeTokensServer
+	gatewaypb.UnsafeUsersServer
 }
 
 // New returns a Guard. The caller must start Run, RunRounds, RunSharing and RunKeys.

@@ -85,6 +85,7 @@ var levels = map[string]level{
 	"/quartet.gateway.v1.Usage/Get":    admin,
 
 	"/quartet.gateway.v1.Tokens/ReplaceKey": admin,
+	"/quartet.gateway.v1.Users/Export":      admin,
 
 	"/grpc.health.v1.Health/Check": open,
 	"/grpc.health.v1.Health/Watch": open,

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"fmt"
 
-	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
@@ -162,14 +161,7 @@ func (r *Restorer) settings(each func(key, value []byte)) {
 		lease := r.leases.granted[id]
 		each(row.LeaseKey(id), lease.Encode())
 	}
-	if r.auth == nil {
-		return
-	}
-	each(row.AuthKey(row.AuthHead, ""), r.auth.EncodeHead())
-	for _, name := range auth.Names(r.auth.Roles) {
-		each(row.AuthKey(row.AuthRole, name), auth.EncodeRole(r.auth.Roles[name]))
-	}
-	for _, name := range auth.Names(r.auth.Users) {
-		each(row.AuthKey(row.AuthUser, name), r.auth.Users[name].Encode())
+	if r.auth != nil {
+		authRows(r.auth, each)
 	}
 }

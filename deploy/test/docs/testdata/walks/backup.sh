@@ -45,24 +45,14 @@ holds k wanted
 green
 over
 
-# A planned restore keeps the second new user, whose base is due only after a minute.
+# A restore has a user that was added just before the backup stopped.
 mkdir planned && cd planned
 quartet member &
 ready
 {{backup: --to backups --metrics-listen}}
 backup=$!
 eventually curl -fsS 127.0.0.1:2490/health
-etcdctl user add first:secret
-has_two_bases() { quartet backup list --from backups -w json | grep '"bases":2'; }
-eventually has_two_bases
 etcdctl user add shop:secret
-kill $backup
-wait $backup
-{
-{{backup: --base-interval 10s}}
-} 2>base.log
-backup=$!
-eventually grep 'base added.*--base-interval' base.log
 kill $backup
 wait $backup
 over
