@@ -57,10 +57,10 @@ uses the first endpoint that can confirm this with a quorum, and fails if there 
 				}
 				failures = append(failures, fmt.Errorf("%s: %w", endpoint, withRemedy(err)))
 			}
-			if !acceptStale {
-				failures = append(failures, errNoCurrentSnapshot)
+			if acceptStale {
+				return errors.Join(append(failures, errNoSnapshot)...)
 			}
-			return errors.Join(failures...)
+			return errors.Join(append(failures, errNoCurrentSnapshot)...)
 		},
 	}
 	flags = addClientFlags(cmd.Flags())
@@ -68,8 +68,12 @@ uses the first endpoint that can confirm this with a quorum, and fails if there 
 	return cmd
 }
 
-var errNoCurrentSnapshot = errors.New("no endpoint has sent a snapshot with every acknowledged write; to rescue the data of a member " +
-	`without a quorum, add --accept-stale, or stop the member and run "quartet store snapshot"`)
+var (
+	errNoCurrentSnapshot = errors.New("no endpoint has sent a snapshot with every acknowledged write; " +
+		"to rescue the data of a member without a quorum, add --accept-stale")
+	errNoSnapshot = errors.New("no endpoint has sent a snapshot; if a member runs without a quorum, which a login with a password needs, " +
+		`stop that member and run "quartet store snapshot"`)
+)
 
 // saveSnapshot saves the snapshot of one endpoint at path. After an error, path is unchanged.
 func saveSnapshot(ctx context.Context, c clientv3.Config, endpoint, path string, acceptStale bool, messages io.Writer) error {
