@@ -28,9 +28,15 @@ import (
 // initialKeysLogInterval is the pause between two warnings of a load that keeps failing.
 const initialKeysLogInterval = 10 * time.Second
 
-// checkInitialKeys sets c.initialKeys to the transaction that loads the file, or to nil if there are no keys.
+// initialKeys is the content of the file of --initial-keys.
+type initialKeys struct {
+	txn    []byte // the encoded transaction, or nil if there are no keys
+	leased int    // the keys that are left out because they have a lease
+}
+
+// checkInitialKeys reads the file into c.initialKeys.
 func (c *Config) checkInitialKeys() (err error) {
-	c.initialKeys = nil
+	c.initialKeys = initialKeys{}
 	if c.InitialKeys != "" {
 		c.initialKeys, err = c.readInitialKeys()
 	}
@@ -40,19 +46,20 @@ func (c *Config) checkInitialKeys() (err error) {
 	return nil
 }
 
-// readInitialKeys returns an encoded transaction that puts the keys of the file if the cluster has no key.
-func (c *Config) readInitialKeys() ([]byte, error) {
+// readInitialKeys builds a transaction that puts the keys of the file if the cluster has no key.
+func (c *Config) readInitialKeys() (keys initialKeys, err error) {
 	if info, err := os.Stat(c.InitialKeys); err == nil && !info.Mode().IsRegular() { // a pipe could be read only once
-		return nil, errors.New("this is not a regular file")
+		return keys, errors.New("this is not a regular file")
 	}
 	f, err := os.Open(c.InitialKeys)
 	if err != nil {
-		return nil, errors.Unwrap(err)
+		return keys, errors.Unwrap(err)
 	}
 	defer f.Close()
 	file, err := keyfile.Read(f)
+	keys.leased = file.Leased
 	if err != nil || len(file.Entries) == 0 {
-		return nil, err
+		return keys, err
 	}
 	empty := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{}}
 	txn := &pb.TxnRequest{Compare: []*pb.Compare{empty}}
@@ -60,12 +67,12 @@ func (c *Config) readInitialKeys() ([]byte, error) {
 		put := &pb.PutRequest{Key: []byte(e.Key), Value: []byte(e.Value)}
 		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 	}
-	body, err := proto.Marshal(txn)
-	if keysMax := kv.OpsInAllMax(c.TxnOpsMax); len(txn.Success) > keysMax || len(body) > c.RequestBytesMax {
-		return nil, fmt.Errorf(`the keys must fit into one transaction of %s and %d keys; load the rest with "quartet keys import"`,
+	keys.txn, err = proto.Marshal(txn)
+	if keysMax := kv.OpsInAllMax(c.TxnOpsMax); len(txn.Success) > keysMax || len(keys.txn) > c.RequestBytesMax {
+		return keys, fmt.Errorf(`the keys must fit into one transaction of %s and %d keys; load the rest with "quartet keys import"`,
 			budget.Format(int64(c.RequestBytesMax)), keysMax)
 	}
-	return body, err
+	return keys, err
 }
 
 // initialLoad writes the initial keys into a cluster at revision 1, which has never had a key. Every gateway does that
@@ -75,7 +82,7 @@ func (c *Config) readInitialKeys() ([]byte, error) {
 // A transaction cannot compare the cluster's revision, so it requires an empty keyspace instead. A gateway that stalls
 // between its read and its proposal therefore loads the keys again if a client has deleted every key in that time.
 type initialLoad struct {
-	txn       []byte
+	keys      initialKeys
 	index     rpc.ReadIndexer
 	reader    rpc.Reader
 	proposals rpc.Proposer
@@ -85,7 +92,10 @@ type initialLoad struct {
 
 // run returns when the cluster is beyond revision 1, or ctx ends. During the wait it runs standBy, which responds to probes.
 func (l initialLoad) run(ctx context.Context, standBy func(ctx context.Context, reason string)) error {
-	if l.txn == nil {
+	if l.keys.leased > 0 {
+		l.log.Warn("the file of --initial-keys has keys with a lease, which are left out", "keys", l.keys.leased)
+	}
+	if l.keys.txn == nil {
 		return nil
 	}
 	var standby sync.WaitGroup
@@ -129,6 +139,6 @@ func (l initialLoad) try(ctx context.Context) error {
 		return err
 	}
 	l.log.Info("loading the initial keys, because the cluster is new")
-	_, err = l.proposals.Propose(auth.WithCaller(ctx, auth.Caller{}), logpb.Command_TXN, l.txn) // a daemon needs no user
+	_, err = l.proposals.Propose(auth.WithCaller(ctx, auth.Caller{}), logpb.Command_TXN, l.keys.txn) // a daemon needs no user
 	return err
 }

@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -55,11 +58,27 @@ func TestInitialKeysAreProposedOnlyToANewCluster(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			load := initialLoad{txn: []byte("txn"), index: &c.cluster, reader: &c.cluster, proposals: &c.cluster, timeout: time.Second, log: slog.New(slog.DiscardHandler)}
+			load := initialLoad{keys: initialKeys{txn: []byte("txn")}, index: &c.cluster, reader: &c.cluster, proposals: &c.cluster, timeout: time.Second, log: slog.New(slog.DiscardHandler)}
 			err := load.run(ctx, func(context.Context, string) {})
 			if (err == nil) != c.serves || c.cluster.proposals != c.proposals {
 				t.Errorf("%s: got %d proposals and %v", name, c.cluster.proposals, err)
 			}
 		})
+	}
+}
+
+func TestLeasedInitialKeysAreCounted(t *testing.T) {
+	c := Config{InitialKeys: filepath.Join(t.TempDir(), "keys.json")}
+	err := os.WriteFile(c.InitialKeys, []byte(`{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","value":"YQ==","lease":7}]}`), 0o600)
+	if err == nil {
+		err = c.checkInitialKeys()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var log strings.Builder
+	err = initialLoad{keys: c.initialKeys, log: slog.New(slog.NewTextHandler(&log, nil))}.run(t.Context(), nil)
+	if err != nil || !strings.Contains(log.String(), `left out" keys=1`) {
+		t.Errorf("got %v, and the log %q", err, &log)
 	}
 }
