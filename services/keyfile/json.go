@@ -46,7 +46,7 @@ func parseJSON(text []byte) (file File, err error) {
 		switch {
 		case value[0] == '"':
 			_ = json.Unmarshal(value, &e.Value)
-		case e.Key == "header" && bytes.Contains(value, []byte(`"cluster_id"`)):
+		case e.Key == "header" && bytes.Contains(value, []byte(`"cluster_id"`)), e.Key == "kvs" && value[0] == '[':
 			return parseEtcdctl(text)
 		case value[0] == '{' || value[0] == '[':
 			return file, e.errorf(`has a value that is a nested map or a list; write full keys such as "/app/name", or write the value as a string`)

@@ -41,9 +41,10 @@ func TestReadKeepsTheTypedText(t *testing.T) {
 		`{"header": "x", "kvs": true}`:                                     {"header": "x", "kvs": "true"},
 		`{"header":{"cluster_id":14841639068965178418},"kvs":[{"key":"YQ==","value":"/w=="},{"key":"Yg=="},` +
 			`{"key":"Yw==","lease":7587869470816745995}],"count":3}`: {"a": "\xff", "b": ""},
-		`{"header":{"cluster_id":1}}`: {},
-		"":                            {},
-		"{}":                          {},
+		`{"kvs":[{"key":"YQ==","value":"YQ=="}],"header":{"cluster_id":1}}`: {"a": "a"},
+		`{"header":{"cluster_id":1}}`:                                       {},
+		"":                                                                  {},
+		"{}":                                                                {},
 	} {
 		windows := strings.ReplaceAll(text, "\n", "\r\n")
 		powerShell, err := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("\r\n" + windows)
