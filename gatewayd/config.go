@@ -108,7 +108,7 @@ type Config struct {
 	// InitialKeys names a file in the form of "quartet keys import". If the cluster has never had a key, the gateway
 	// writes the file's keys in one transaction before it serves clients.
 	InitialKeys string
-	initialKeys initialKeys // that transaction, made by Validate
+	initialKeys initialKeys // read by Validate
 
 	// ConnectionAgeMax is the age at which clientv3 is asked to reconnect; 0 disables that. Other clients keep their
 	// connections. While the gateway has clearly more than its share, watches and keep-alives move away from such old connections.
