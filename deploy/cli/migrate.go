@@ -15,8 +15,11 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
+	"github.com/quartet-kv/quartet/services/filesys"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -52,6 +55,9 @@ An interrupted migration starts again from a new snapshot. A member does not sta
 func runMigration(cmd *cobra.Command, source *clientFlags, o restoreOptions, changeMembership bool) error {
 	if o.dir == "" {
 		return errors.New("--data-dir is required: specify the new member's data directory")
+	}
+	if err := install.Reserve(filesys.OS(), install.Migration, allinone.MemberDirLayout(), install.Target{Dir: o.dir}); err != nil {
+		return err
 	}
 	if err := stored.CheckDurableEngine(o.Store.Engine); err != nil {
 		return err

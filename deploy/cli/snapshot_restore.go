@@ -13,12 +13,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/quartet-kv/quartet/deploy/allinone"
 	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/filesys"
 )
 
 // membershipFlags make a restore write the membership into the data directory.
@@ -53,7 +55,10 @@ compacted. A client that watched the old cluster therefore gets an error and lis
 --replace, it continues above the replaced data too. With --bump-revision=0, the revisions and the
 history are those of the snapshot, as with etcdutl.
 
-Users, roles and permissions are restored. The new cluster signs its tokens with a new key.`,
+Users, roles and permissions are restored. The new cluster signs its tokens with a new key.
+
+If the command fails, no server starts on a directory without data until you run the command again,
+or move the directory's entry restore.unfinished away.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var input io.Reader
@@ -117,16 +122,34 @@ func (o *restoreOptions) run(ctx context.Context, fs *pflag.FlagSet, input io.Re
 	return nil
 }
 
-// resolve validates the flags, and completes the options. It returns the directories that the user has named, and their targets.
+// resolve reserves the directories, validates the flags, and completes the options. It returns the directories that the
+// user has named, and their targets.
 func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []install.Target, err error) {
-	o.BumpGiven = fs.Changed("bump-revision")
 	err = o.validate(fs)
-	if err == nil && slices.ContainsFunc(membershipFlags, fs.Changed) {
-		o.Seed, err = o.membership.Seed()
-	}
 	if err != nil {
 		return nil, nil, err
 	}
+	dirs, targets = o.targets(fs)
+	if !fs.Changed("output") {
+		err = install.Reserve(filesys.OS(), install.Restore, allinone.MemberDirLayout(), targets...)
+	}
+	o.BumpGiven = fs.Changed("bump-revision")
+	switch {
+	case err != nil:
+	case datadir.IsPlaceholder(o.Store.File):
+		err = fmt.Errorf(`%s is a placeholder for start scripts and holds no data; restore a file from "quartet snapshot save"`, o.Store.File)
+	case o.Store.Bump < 0:
+		err = fmt.Errorf("--bump-revision=%d: must not be negative", o.Store.Bump)
+	case o.markCompacted && o.Store.Bump == 0:
+		err = errors.New("--mark-compacted requires a --bump-revision above 0")
+	case slices.ContainsFunc(membershipFlags, fs.Changed):
+		o.Seed, err = o.membership.Seed()
+	}
+	return dirs, targets, err
+}
+
+// targets returns the directories that the user has named, and their targets.
+func (o *restoreOptions) targets(fs *pflag.FlagSet) (dirs []string, targets []install.Target) {
 	for _, dir := range o.storeDirs {
 		targets = append(targets, install.Target{Dir: dir, Part: install.StoreDir})
 	}
@@ -134,7 +157,7 @@ func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []in
 		targets = append(targets, install.Target{Dir: dir, Part: install.LogDir})
 	}
 	if len(targets) > 0 {
-		return slices.Concat(o.storeDirs, o.logDirs), targets, nil
+		return slices.Concat(o.storeDirs, o.logDirs), targets
 	}
 	if o.dir == "" || (fs.Changed("name") && !fs.Changed("data-dir")) {
 		o.dir = o.membership.Name + ".etcd"
@@ -148,20 +171,14 @@ func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []in
 	for _, dir := range dirs {
 		targets = append(targets, install.Targets(dir)...)
 	}
-	return dirs, targets, nil
+	return dirs, targets
 }
 
-// validate checks the flags that both restores have.
+// validate checks the flags that select the directories.
 func (o *restoreOptions) validate(fs *pflag.FlagSet) error {
 	daemonDirs := slices.Concat(o.storeDirs, o.logDirs)
 	hasMembership := slices.ContainsFunc(membershipFlags, fs.Changed)
 	switch {
-	case datadir.IsPlaceholder(o.Store.File):
-		return fmt.Errorf(`%s is a placeholder for start scripts and holds no data; restore a file from "quartet snapshot save"`, o.Store.File)
-	case o.Store.Bump < 0:
-		return fmt.Errorf("--bump-revision=%d: must not be negative", o.Store.Bump)
-	case o.markCompacted && o.Store.Bump == 0:
-		return errors.New("--mark-compacted requires a --bump-revision above 0")
 	case hasMembership && o.members > 0:
 		return errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
 	case len(daemonDirs) > 0 && (hasMembership || fs.Changed("members") || fs.Changed("data-dir")):

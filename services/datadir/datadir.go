@@ -179,6 +179,7 @@ func (e *EtcdError) Error() string {
 	args := append([]string{quote(etcdDB(e.Dir)), "--skip-hash-check", "--data-dir", quote(target)}, e.RestoreFlags...)
 	return fmt.Sprintf(`%s is a data directory of etcd, which this command cannot use in place.
 "quartet member" can, if it finds etcd's WAL in member/wal or at --wal-dir.
+If a restore by etcd's tools has failed here, move the directory away and repeat that restore.
 Otherwise stop etcd and copy its data to a new directory on a persistent disk:
   quartet snapshot restore %s
 Then start with --data-dir %s.

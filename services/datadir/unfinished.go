@@ -24,10 +24,12 @@ func CheckFinished(dir string) error {
 	}
 	for _, dir := range dirs {
 		if _, err := os.Lstat(filepath.Join(dir, UnfinishedRestore)); err == nil {
-			return fmt.Errorf("%s holds an unfinished restore: wait until the restore has finished, or run it again", dir)
+			return fmt.Errorf("%s holds an unfinished restore: wait until the restore has finished, or run it again; "+
+				"to start without its data, move %s away", dir, filepath.Join(dir, UnfinishedRestore))
 		}
 		if _, err := os.Lstat(filepath.Join(dir, UnfinishedMigration)); err == nil {
-			return fmt.Errorf(`%s holds an unfinished migration: wait until "quartet migrate" has finished, or run it again`, dir)
+			return fmt.Errorf(`%s holds an unfinished migration: wait until "quartet migrate" has finished, or run it again; `+
+				"to start without its data, move %s away", dir, filepath.Join(dir, UnfinishedMigration))
 		}
 	}
 	return nil

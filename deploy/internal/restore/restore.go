@@ -120,9 +120,9 @@ func (o Options) createLog(w *install.Work, id uint64) error {
 	return consensusd.SetEpoch(dir, epoch)
 }
 
-// fill calls write with a work directory for each target, and then commits all of them. After a kill, an interruption
-// or a failed write, a directory without data refuses a start until a restore succeeds. Previous data stays usable until
-// all directories are written. Other failures leave the directories as they were.
+// fill calls write with a work directory for each target, and then commits all of them. Previous data stays usable until
+// all directories are written. After a kill, an interruption or a failed write, a directory without data refuses a start
+// until a restore succeeds. Other failures leave the directories as they were, including the marks of install.Reserve.
 func (o Options) fill(ctx context.Context, targets []install.Target, write func([]*install.Work) error) (err error) {
 	for _, target := range targets {
 		if target.Part == install.LogDir {

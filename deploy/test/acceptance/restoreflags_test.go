@@ -46,7 +46,7 @@ func TestRestoredMembershipOverridesTheFlagsOfTheStart(t *testing.T) {
 	}
 }
 
-func TestRestoreRefusesABadMembershipBeforeItWrites(t *testing.T) {
+func TestRestoreRefusesABadMembership(t *testing.T) {
 	t.Parallel()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "a", "1"))
 	for flags, want := range map[string]string{
@@ -58,8 +58,8 @@ func TestRestoreRefusesABadMembershipBeforeItWrites(t *testing.T) {
 	} {
 		dir := filepath.Join(t.TempDir(), "data")
 		out := runRefused(t, quartetProgram(t), append([]string{"snapshot", "restore", file, "--skip-hash-check", "--data-dir", dir}, strings.Fields(flags)...)...)
-		if _, err := os.Stat(dir); !strings.Contains(out, want) || err == nil {
-			t.Errorf("%s: the directory exists (%v), or the message lacks %q: %s", flags, err, want, out)
+		if _, err := os.Stat(filepath.Join(dir, "store")); !strings.Contains(out, want) || err == nil {
+			t.Errorf("%s: the store exists (%v), or the message lacks %q: %s", flags, err, want, out)
 		}
 	}
 }

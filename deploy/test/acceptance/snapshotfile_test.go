@@ -210,8 +210,8 @@ func TestCorruptSnapshotWithoutChecksumIsRefused(t *testing.T) {
 					t.Errorf("%s: %s", args[0], out)
 				}
 			}
-			if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
-				t.Errorf("the failed restore created its data directory: %v", err)
+			if _, err := os.Stat(filepath.Join(dir, "store")); !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("the failed restore created a store: %v", err)
 			}
 		})
 	}

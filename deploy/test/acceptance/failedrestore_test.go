@@ -1,0 +1,74 @@
+package acceptance
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/services/datadir"
+)
+
+func TestNoMemberStartsEmptyAfterAFailedRestore(t *testing.T) {
+	t.Parallel()
+	quartet, inputs := quartetProgram(t), t.TempDir()
+	good := writeEtcdDB(t, filepath.Join(inputs, "db"), etcdPut(2, "a", "1"))
+	placeholder := filepath.Join(inputs, "placeholder")
+	noError(t, os.WriteFile(placeholder, []byte(datadir.Placeholder), 0o600))
+	for name, args := range map[string][]string{
+		"missing file":     {"snapshot", "restore", filepath.Join(inputs, "missing")},
+		"no checksum":      {"snapshot", "restore", good},
+		"placeholder":      {"snapshot", "restore", placeholder},
+		"wrong membership": {"snapshot", "restore", good, "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
+		"empty backup":     {"backup", "restore", "--from", t.TempDir()},
+		"migration":        {"migrate", "--from-endpoints=127.0.0.1:1", "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "data")
+			runRefused(t, quartet, slices.Concat(args, []string{"--data-dir", dir})...)
+			marks, err := filepath.Glob(filepath.Join(dir, "*.unfinished"))
+			if err != nil || len(marks) != 1 {
+				t.Fatalf("the command has left %q, %v", marks, err)
+			}
+			member := serverCommands(t)["member"]
+			if out := refusedUnchanged(t, dir, member); !strings.Contains(out, "move "+marks[0]+" away") {
+				t.Errorf("the refusal does not say how to start empty: %s", out)
+			}
+			if name == "migration" {
+				noError(t, os.Remove(marks[0]))
+			} else {
+				run(t, quartet, "snapshot", "restore", good, "--skip-hash-check", "--data-dir", dir)
+			}
+			run(t, quartet, append(member, "--data-dir", dir, "--print-config")...)
+		})
+	}
+}
+
+func TestFailedRestoreBlocksOnlyDirectoriesThatWouldStartEmpty(t *testing.T) {
+	t.Parallel()
+	quartet := quartetProgram(t)
+	for _, c := range []struct {
+		entries, flags, blocked string
+	}{
+		{"etcd-import.json", "--data-dir=DIR", "."}, // too full for the restore, but not for a new member
+		{"store/ consensus/", "--data-dir=DIR", "store consensus"},
+		{"", "--data-dir=DIR --members=2", "m1 m2"},
+		{"", "--store-dir=DIR/s --consensus-dir=DIR/c", "s c"},
+		{"consensus/BEGUN", "--data-dir=DIR", ""},
+		{"member/snap/db", "--data-dir=DIR", ""},
+		{"m2/consensus/BEGUN", "--data-dir=DIR --members=2", ""},
+		{"c/BEGUN", "--store-dir=DIR/s --consensus-dir=DIR/c --replace", ""},
+	} {
+		dir := t.TempDir()
+		createEntries(t, dir, strings.Fields(c.entries)...)
+		flags := strings.Fields(strings.ReplaceAll(c.flags, "DIR", dir))
+		runRefused(t, quartet, append([]string{"snapshot", "restore", filepath.Join(dir, "missing")}, flags...)...)
+		for _, sub := range strings.Fields(". store consensus m1 m2 s c") {
+			_, err := os.Stat(filepath.Join(dir, sub, datadir.UnfinishedRestore))
+			if want := slices.Contains(strings.Fields(c.blocked), sub); (err == nil) != want {
+				t.Errorf("%+v: %s is blocked: %t", c, sub, !want)
+			}
+		}
+	}
+}
