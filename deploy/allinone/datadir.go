@@ -46,7 +46,7 @@ func adviseEngine(err error, o Options) error {
 	return datadir.AdviseRestore(err, "", "--engine", o.Engine)
 }
 
-// followPlan imports or records etcd's files, warns if they remain, and places the Raft log.
+// followPlan imports or records etcd's files, and places the Raft log.
 func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, o Options, peers *peerNetwork, log *slog.Logger) (err error) {
 	if plan.Action == install.Import {
 		network := etcdimport.Network{Connect: peers.connect, Listen: peers.listeners}
@@ -57,7 +57,6 @@ func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, o Op
 	if err != nil {
 		return err
 	}
-	plan.WarnOfEtcdFiles(log)
 	return install.PlaceLog(plan.Config, log)
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
@@ -128,6 +129,13 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	run := func(ctx context.Context) error {
 		defer network.close()
 		defer peer.Stop()
+		if plan.HasEtcdFiles() {
+			moveCtx, cancel := context.WithCancel(ctx)
+			var moving sync.WaitGroup
+			moving.Go(func() { moveEtcdFiles(moveCtx, plan, daemons.Directory(), log) })
+			defer moving.Wait()
+			defer cancel()
+		}
 		listeners := network.listeners(append(slices.Clone(daemons.Services), etcdimport.NewService(c.DataDir)))
 		return daemon.RunStages(ctx, listeners, daemon.Stage{daemons.Run})
 	}

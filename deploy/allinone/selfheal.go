@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -72,26 +73,43 @@ func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consens
 
 // backup returns what keeps this member from forming an empty cluster, or nil.
 func (m *member) backup() consensusd.Backup {
-	if etcd := (etcddir.Config{DataDir: m.DataDir, WALDir: m.EtcdWALDir()}); etcd.HasWAL() {
-		return etcdFiles{etcd: etcd, configured: m.Backup}
+	l := leftovers{etcd: etcddir.Config{DataDir: m.DataDir, WALDir: m.EtcdWALDir()}, configured: m.Backup}
+	if l.check() != nil {
+		return l
 	}
 	return m.Backup
 }
 
-// etcdFiles treats the files that remain after an import as a backup that only an operator may restore.
-type etcdFiles struct {
+// leftovers treats the files of an earlier import or restore as a backup that only an operator may restore.
+type leftovers struct {
 	etcd       etcddir.Config
 	configured consensusd.Backup // nil without a backup location
 }
 
 // Exists implements consensusd.Backup.
-func (f etcdFiles) Exists(ctx context.Context) (exists bool, err error) {
-	if f.configured != nil {
-		exists, err = f.configured.Exists(ctx)
+func (l leftovers) Exists(ctx context.Context) (exists bool, err error) {
+	if l.configured != nil {
+		exists, err = l.configured.Exists(ctx)
 	}
-	if exists || err != nil || !f.etcd.HasWAL() {
+	if exists || err != nil {
 		return exists, err
 	}
-	return false, fmt.Errorf("%s holds etcd's data without the writes since the import. If no member has newer data, stop all members, "+
-		"move consensus, store and etcd-import.json out of each data directory, and start the members to import again", f.etcd.MemberDir())
+	return false, l.check()
+}
+
+// check returns an error if the data directory shows that the cluster has had data.
+func (l leftovers) check() error {
+	const outdated = "%s holds etcd's data without the writes since the import. If no member has newer data, stop all members, " +
+		"move consensus, store and etcd-import.json out of each data directory, %sand start the members to import again"
+	if l.etcd.HasWAL() {
+		return fmt.Errorf(outdated, l.etcd.MemberDir(), "")
+	}
+	if dir := install.Original(l.etcd.DataDir); dir != "" {
+		return fmt.Errorf(outdated+". To start empty, move that directory away", dir, "copy etcd's files back, ")
+	}
+	dir := RestoreDir(l.etcd.DataDir)
+	if _, err := os.Lstat(dir); err == nil {
+		return fmt.Errorf("%s is an unfinished restore, but the backup is now empty: correct --restore-from, or move that directory away to start empty", dir)
+	}
+	return nil
 }

@@ -150,6 +150,9 @@ func Open(c Config, d Deps) (*Member, error) {
 	return m, nil
 }
 
+// Directory returns the member's view of the cluster, or nil if the member has no gateway.
+func (m *Member) Directory() *cluster.Directory { return m.directory }
+
 // Register adds the services that the member offers to its own daemons and to other members.
 func (m *Member) Register(server grpc.ServiceRegistrar) {
 	for _, s := range m.Services {

@@ -22,5 +22,6 @@
 // committed. The result also holds the seed ID of the source's store, so the Raft logs of two imports refuse
 // each other.
 //
-// etcd's files are only read. Package install decides whether a start imports them, and installs the result.
+// This package only reads etcd's files. Package install decides whether a start imports them, installs the result,
+// and later moves the files aside.
 package etcdimport

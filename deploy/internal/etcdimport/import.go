@@ -156,9 +156,8 @@ func (im *importer) finish(result *importpb.Result, elected bool) error {
 	} else {
 		im.log.Info("the imported data is copied from the member with the latest log of etcd", "source", fmt.Sprintf("%x", result.Source))
 	}
-	im.log.Info("etcd's files are unchanged and receive no further writes. To go back to etcd with all writes, "+
-		"run etcdctl snapshot save, stop all members and restore the file with etcdutl. To go back to the state before the import, "+
-		"stop all members and start etcd on the same directories", "dir", im.plan.Config.Etcd.MemberDir())
+	im.log.Info("etcd's files receive no further writes, and are moved aside once a quorum has the data. To go back to etcd, "+
+		"run etcdctl snapshot save, stop all members and restore the file with etcdutl", "dir", im.plan.Config.Etcd.MemberDir())
 	return nil
 }
 

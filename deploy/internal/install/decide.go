@@ -29,6 +29,8 @@ type State struct {
 	WAL     bool
 	// Restored reports that one of etcd's tools has restored etcd's files since the Record was written.
 	Restored bool
+	// Original is the directory to which an earlier start has moved etcd's files, or "".
+	Original string
 }
 
 // Action is what a start does with the data directory.
@@ -74,6 +76,12 @@ func Decide(s State, c Config) (Action, error) {
 	case r.pending():
 		return "", fmt.Errorf("the import of etcd's data in %s is not complete, and the WAL in %s is gone: "+
 			"put etcd's files back, or use another --data-dir", dir, c.Etcd.WALDir)
+	case s.Original != "" && c.SelfHeal && s.Etcd.Transaction == 0 && s.EtcdErr == nil:
+		return Open, nil // the member can join its peers, and forms no empty cluster
+	case s.Original != "" && s.Foreign != nil && s.Etcd.Transaction == 0:
+		return "", fmt.Errorf("%s has no store and no Raft log, and %s holds etcd's data without the writes since the import. "+
+			"Replace the member or restore a backup. To import that data again, copy its files back. "+
+			"To start a new member, empty the data directory (%w)", dir, s.Original, s.Foreign)
 	case s.Foreign != nil:
 		return "", s.Foreign
 	}

@@ -62,6 +62,9 @@ func TestDecide(t *testing.T) {
 		"wiped copy, healing":      {state: State{WAL: true, Etcd: touched, Record: copied}, config: heal, want: Open},
 		"wiped, etcd corrupt":      {state: State{WAL: true, EtcdErr: problem, Record: done}, config: heal, want: Open},
 		"wiped, etcd restored":     {state: State{WAL: true, Etcd: touched, Record: done}, config: heal, want: Import},
+		"wiped, files moved":       {state: State{Original: "moved", Foreign: problem, Record: done}, refusal: "without the writes since"},
+		"wiped, moved, healing":    {state: State{Original: "moved", Foreign: problem, Record: done}, config: heal, want: Open},
+		"moved, failed restore":    {state: State{Original: "moved", Foreign: problem, Etcd: touched}, config: heal, refusal: "the problem"},
 		"corrupt record":           {state: State{Used: true, RecordErr: problem}, refusal: "the problem"},
 		"corrupt record, and heal": {state: State{WAL: true, Etcd: files, RecordErr: problem}, config: heal, want: Open},
 	} {

@@ -8,7 +8,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
 )
 
@@ -46,18 +45,6 @@ func (p Plan) SaveBallot(w *Work, ballot *importpb.Ballot, log *slog.Logger) err
 		log.Warn("etcd's files replace the member's previous data, which was moved aside", "to", aside)
 	}
 	return writeRecord(p.Config, p.State.Etcd, ballot)
-}
-
-// WarnOfEtcdFiles warns if etcd's database remains in the data directory. Backup scripts that copy it keep succeeding.
-func (p Plan) WarnOfEtcdFiles(log *slog.Logger) {
-	log = log.With("dir", p.Config.Etcd.MemberDir())
-	if etcddir.IsUnreadable(p.State.EtcdErr) {
-		log = log.With("err", p.State.EtcdErr)
-	} else if p.State.Etcd.Transaction == 0 {
-		return
-	}
-	log.Warn("etcd's old files receive no writes, so a copy of member/snap/db is not a current backup; " +
-		"back up with quartet snapshot save, and move these files away as \"Swap the binary\" in docs/migrating.md describes")
 }
 
 // RecordEtcd records etcd's present files for the action Open, so that a later start notices their change.

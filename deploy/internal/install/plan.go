@@ -54,6 +54,7 @@ func Inspect(c Config) (s State, err error) {
 		c.Layout.Scratch = append(slices.Clone(c.Layout.Scratch), c.walEntry())
 	}
 	s.Foreign, s.WAL = c.Layout.Check(dir), c.Etcd.HasWAL()
+	s.Original = Original(dir)
 	s.Record, s.RecordErr = ReadRecord(dir)
 	s.Etcd, s.EtcdErr = etcddir.ReadFingerprint(c.Etcd)
 	// Reading the WAL takes time, so it needs a sign of a restore.

@@ -7,8 +7,9 @@
 //  2. The caller writes and syncs the store and the log in the work directory.
 //  3. Commit moves the previous data aside, moves the new data into place, and removes the work directory.
 //
-// The package deletes nothing outside a work directory, except the placeholder. After a crash, Inspect reads what is
-// left, and Decide chooses without I/O whether the start finishes the installation, repeats it or is refused.
+// The package deletes no data outside a work directory, and only moves etcd's files (original.go). After a crash,
+// Inspect reads what is left, and Decide chooses without I/O whether the start finishes the installation, repeats it
+// or is refused.
 package install
 
 import (

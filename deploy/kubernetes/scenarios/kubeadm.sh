@@ -19,8 +19,7 @@ IMAGE=$images/etcd:quartet
 follow $page 'stop_pods kube-apiserver etcd'
 follow $page 'runAsUser'
 controllers_work "after the swap"
-follow $page '/var/lib/etcd/member'
-controllers_work "without etcd's files"
+eventually grep -q placeholder /var/lib/etcd/member/snap/db
 quartet status
 
 follow $page 'backup run'

@@ -2,6 +2,7 @@ package acceptance
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -132,19 +133,47 @@ func (s *swap) identity() (string, uint64) {
 	return fmt.Sprintf("%x %v", list.Header.ClusterId, members), list.Header.RaftTerm
 }
 
-// etcdFiles returns the checksum of each file of etcd.
-func (s *swap) etcdFiles(member string) map[string][sha256.Size]byte {
+// etcdFiles returns the checksum of each file in a data directory of etcd.
+func (s *swap) etcdFiles(dir string) map[string][sha256.Size]byte {
 	s.t.Helper()
 	sums := map[string][sha256.Size]byte{}
-	s.must(filepath.WalkDir(filepath.Join(s.DataDir(member), "member"), func(path string, e fs.DirEntry, err error) error {
+	s.must(fs.WalkDir(os.DirFS(dir), "member", func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
-		content, err := os.ReadFile(path)
+		content, err := os.ReadFile(filepath.Join(dir, path))
 		sums[path] = sha256.Sum256(content)
 		return err
 	}))
 	return sums
+}
+
+// originals returns the directories to which a member has moved etcd's files.
+func (s *swap) originals(member string) []string {
+	s.t.Helper()
+	dirs, err := filepath.Glob(filepath.Join(s.DataDir(member), "etcd.original-2*"))
+	s.must(err)
+	return dirs
+}
+
+// waitMoved waits until a member has moved etcd's files to a directory that is not among the known ones, and returns it.
+func (s *swap) waitMoved(member string, known ...string) string {
+	s.t.Helper()
+	for ctx := testContext(s.t); ; time.Sleep(10 * time.Millisecond) {
+		for _, dir := range s.originals(member) {
+			if !slices.Contains(known, dir) {
+				return dir
+			}
+		}
+		s.must(ctx.Err())
+	}
+}
+
+// moveBack returns the files of etcd that a stopped member has moved to dir.
+func (s *swap) moveBack(member, dir string) {
+	s.t.Helper()
+	files := filepath.Join(s.DataDir(member), "member")
+	s.must(errors.Join(os.RemoveAll(files), os.Rename(filepath.Join(dir, "member"), files), os.Remove(dir)))
 }
 
 // waitAllStarted waits until every member knows the Raft logs of all members.
@@ -207,7 +236,7 @@ func TestEtcdDataOfAKilledMember(t *testing.T) {
 		if err != nil || db.Revision >= f.revision {
 			t.Fatalf("the WAL is not ahead of the database: revision %d of %d, %v", db.Revision, f.revision, err)
 		}
-		files := s.etcdFiles("m1")
+		files := s.etcdFiles(s.DataDir("m1"))
 
 		s.start(s.quartet, "m1")
 		f.check(t, s.target, f.revision)
@@ -222,7 +251,7 @@ func TestEtcdDataOfAKilledMember(t *testing.T) {
 		if _, err := s.client.Authenticate(ctx, "root", "root's"); err != nil {
 			t.Errorf("the password of a user that was added just before the kill: %v", err)
 		}
-		if !maps.Equal(files, s.etcdFiles("m1")) {
+		if !maps.Equal(files, s.etcdFiles(s.waitMoved("m1"))) {
 			t.Error("etcd's files have changed")
 		}
 		if log := s.Log("m1"); !strings.Contains(log, "To go back to etcd") {
@@ -356,7 +385,13 @@ func TestEtcdDataIsRefusedWhileEtcdRunsAndAfterItRanAgain(t *testing.T) {
 		check("the first start imports")
 		s.start(s.quartet, "m1")
 		s.put("k", "quartet")
+		original := s.waitMoved("m1")
 		s.kill("m1")
+		s.must(s.RestartAs("m1", s.etcd))
+		if err := s.WaitReady(testContext(t)); err == nil || !strings.Contains(s.Log("m1"), "invalid database") {
+			t.Fatalf("etcd has started after the swap: %v", err)
+		}
+		s.moveBack("m1", original)
 		s.start(s.etcd, "m1")
 		s.wantValue("k", "etcd")
 		s.put("k", "etcd again")
@@ -399,6 +434,7 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 		s.kill("m1", "m2", "m3")
 		s.client.SetEndpoints(s.Endpoints()[0])
 		dir := s.DataDir("m1")
+		var moved []string
 		for i := range 4 { // each restore makes the same bytes
 			s.restoreWithEtcd(file, s.Members()[0], s.Members()[:1])
 			if i >= 2 && s.Kind() != harness.Etcd34 { // the tool of etcd 3.8 writes no snapshot file
@@ -408,27 +444,30 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 			s.start(s.quartet, "m1")
 			s.wantValue("k", "saved")
 			s.put("k", "later")
+			moved = append(moved, s.waitMoved("m1", moved...))
 			s.kill("m1")
 		}
 		if kept, _ := filepath.Glob(filepath.Join(dir, "etcd-import.replaced-*", "store")); len(kept) != 3 {
 			t.Errorf("the replaced stores are %q, want three", kept)
 		}
-		// Neither a missing WAL nor a change of the database alone is a restore.
+		// Release 0.9.0 left the files in place. Neither a missing WAL, nor a change of the database alone, nor the new
+		// modification times of a copy are a restore.
+		s.moveBack("m1", moved[3])
 		wal := filepath.Join(dir, "member", "wal")
-		s.must(os.Rename(wal, wal+".away"))
-		s.start(s.quartet, "m1")
-		s.kill("m1")
-		s.must(os.Rename(wal+".away", wal))
-		s.must(os.Chtimes(filepath.Join(dir, "member", "snap", "db"), time.Now(), time.Now()))
-		s.start(s.quartet, "m1")
-		s.wantValue("k", "later")
-		s.kill("m1")
-		// A copy has new modification times, and is no restore.
-		s.must(os.Rename(dir, dir+".old"))
-		s.must(os.CopyFS(dir, os.DirFS(dir+".old")))
-		s.start(s.quartet, "m1")
-		s.wantValue("k", "later")
-		s.kill("m1")
+		for _, change := range []func() error{
+			func() error { return os.Rename(wal, dir+".wal") },
+			func() error {
+				return errors.Join(os.Rename(dir+".wal", wal), os.Chtimes(filepath.Join(dir, "member", "snap", "db"), time.Now(), time.Now()))
+			},
+			func() error { return errors.Join(os.Rename(dir, dir+".old"), os.CopyFS(dir, os.DirFS(dir+".old"))) },
+		} {
+			s.must(change())
+			s.start(s.quartet, "m1")
+			s.wantValue("k", "later")
+			original := s.waitMoved("m1", moved[:3]...)
+			s.kill("m1")
+			s.moveBack("m1", original)
+		}
 		db, err := bbolt.Open(filepath.Join(dir, "member", "snap", "db"), 0o600, nil)
 		s.must(err)
 		s.must(errors.Join(db.Update(func(*bbolt.Tx) error { return nil }), db.Close()))
@@ -448,6 +487,9 @@ func TestEtcdDataRestoredOneMemberAtATime(t *testing.T) {
 		s.start(s.quartet, "m1", "m2", "m3")
 		s.put("k", "later")
 		s.waitAllStarted()
+		for _, m := range s.Members() {
+			s.waitMoved(m.Name)
+		}
 		for _, m := range s.Members() {
 			s.kill(m.Name)
 			s.restoreWithEtcd(file, m, s.Members())
@@ -519,5 +561,32 @@ func TestEtcdDataGoesBackBySnapshot(t *testing.T) {
 		s.restoreWithEtcd(file, s.Members()[0], s.Members()[:1])
 		s.start(s.etcd, "m1")
 		s.wantValue("k", "quartet")
+	})
+}
+
+// The source serves clients while its store is still the only one with the data.
+func TestEtcdDataStaysUntilAQuorumHasIt(t *testing.T) {
+	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
+		const transferMin = 6 * time.Second // for 8 MiB at 1 MiB/s, less the first burst
+		incompressible := make([]byte, 1<<20)
+		for i := range 8 {
+			_, err := rand.Read(incompressible)
+			s.must(err)
+			s.put(fmt.Sprint("large", i), string(incompressible))
+		}
+		hashesAgree(t, s.target)
+		s.kill("m1", "m2", "m3")
+		slow := filepath.Join(t.TempDir(), "slow")
+		s.must(os.WriteFile(slow, []byte("#!/bin/sh\nexec "+s.quartet+` "$@" --export-bytes-per-second=1MiB`), 0o700))
+		started := time.Now()
+		s.start(slow, "m1", "m2")
+		for len(s.originals("m1"))+len(s.originals("m2")) == 0 && time.Since(started) < transferMin {
+			time.Sleep(10 * time.Millisecond)
+		}
+		if took := time.Since(started); took < transferMin {
+			t.Errorf("etcd's files have moved after %v, during the state transfer", took)
+		}
+		s.waitMoved("m1")
+		s.waitMoved("m2")
 	})
 }

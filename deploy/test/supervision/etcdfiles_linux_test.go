@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/services/datadir"
 )
 
 // obeyFileModes makes file modes apply to the processes that the calling goroutine starts, even if it runs as root.
@@ -84,14 +85,24 @@ func (r *restorable) restore() {
 
 const firstWAL = "0000000000000000-0000000000000000.wal"
 
-// importSnapshot imports a restore, and writes the value "later" again.
-func (r *restorable) importSnapshot() *server {
+// importSnapshot imports a restore, and writes the value "later" again. It leaves etcd's files in place, as release 0.9.0 does.
+func (r *restorable) importSnapshot() {
 	r.t.Helper()
 	r.restore()
+	undo := r.preventMove()
 	s := r.serve("saved")
 	r.put("later")
+	s.waitForOutput("moving etcd's outdated files aside failed")
 	stop(s)
-	return s
+	undo()
+}
+
+// preventMove makes the move of etcd's files fail until undo is called.
+func (r *restorable) preventMove() (undo func()) {
+	r.t.Helper()
+	work := r.path("etcd.original-unfinished")
+	must(r.t, os.Mkdir(work, 0o500))
+	return func() { must(r.t, os.Remove(work)) }
 }
 
 func (r *restorable) path(name string) string { return filepath.Join(r.data, name) }
@@ -178,9 +189,10 @@ func TestMemberStartsBesideUnreadableFilesThatItImported(t *testing.T) {
 			r := newRestorable(t, flag)
 			r.importSnapshot()
 			for _, hidden := range []string{"member", "member/snap", "member/snap/db", "member/wal"} {
-				undo := restrict(t, r.path(hidden), 0)
+				undo, allowMove := restrict(t, r.path(hidden), 0), r.preventMove()
 				stop(r.serve("later"))
 				undo()
+				allowMove()
 			}
 			r.serve("later")
 		})
@@ -239,28 +251,24 @@ func TestUnreadableDirectoriesOfOthersPreventNoStart(t *testing.T) {
 	}
 }
 
-func TestEachStartWarnsWhileEtcdsFilesRemain(t *testing.T) {
+func TestLaterStartMovesEtcdsFilesAside(t *testing.T) {
 	t.Parallel()
-	r := newRestorable(t)
-	check := func(when string, s *server, want bool) {
-		t.Helper()
-		out := read(t, s.output)
-		if strings.Contains(out, "is not a current backup") != want {
-			t.Errorf("%s: want a warning: %t; got:\n%s", when, want, out)
-		}
+	for _, flag := range []string{"--self-heal=false", "--wal-dir=wal"} {
+		t.Run(flag, func(t *testing.T) {
+			t.Parallel()
+			r := newRestorable(t, flag)
+			r.importSnapshot()
+			s := r.serve("later")
+			s.waitForOutput("moved etcd's outdated files aside")
+			stop(s)
+			moved, err := filepath.Glob(r.path("etcd.original-*/member/wal/" + firstWAL))
+			if err != nil || len(moved) != 1 || !datadir.HasPlaceholder(r.data) {
+				t.Errorf("the WAL has moved to %q (%v), or the placeholder is missing", moved, err)
+			}
+			stop(r.serve("later"))
+			r.wipe()
+			must(t, os.RemoveAll(filepath.Join(r.dir, "wal")))
+			start(t, r.dir, member(r.flags)...).waitForOutput("holds etcd's data without the writes since the import")
+		})
 	}
-	restart := func() *server {
-		s := r.serve("later")
-		stop(s)
-		return s
-	}
-	check("with a placeholder", restart(), false)
-	check("at the import", r.importSnapshot(), true)
-	check("after the import", restart(), true)
-	undo := restrict(t, r.path("member"), 0)
-	check("with unreadable files", restart(), true)
-	undo()
-	must(t, os.Rename(r.path("member"), filepath.Join(r.dir, "old")))
-	check("after the move", restart(), false)
-	check("with the new placeholder", restart(), false)
 }

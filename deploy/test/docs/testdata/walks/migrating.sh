@@ -41,18 +41,12 @@ eventually same_members
 green
 etcdctl put second quartet
 
-for i in 1 2 3; do
-  grep -q "not a current backup" m$i.log
-  on $i
-  mv m$i.log m$i.first.log
-{{migrating: realpath}}
-  serve holds second quartet
-  green
-  fails grep "not a current backup" m$i.log
-  grep -q placeholder m$i.etcd/member/snap/db
-  test -f m$i.etcd.old.*/member/snap/db
-done
-test -f m2.etcd.old.*/*.wal
+# has_moved N reports whether each member has moved etcd's files aside N times.
+has_moved() { test "$(ls -d m?.etcd/etcd.original-2*/member/snap/db | wc -l)" = $((3 * $1)); }
+eventually has_moved 1
+for i in 1 2 3; do grep -q placeholder m$i.etcd/member/snap/db; done
+test -f m2.etcd/etcd.original-*/member/wal/*.wal
+fails ls m2.wal/*.wal
 
 SOURCE=127.0.0.1:2379
 {{migrating: MEMBERS=}}
@@ -67,3 +61,21 @@ for i in 1 2 3; do on $i; systemctl start etcd; done
 serve holds first etcd
 serve holds second quartet
 test ! -e m1.etcd/store
+
+# A second swap is undone with etcd's original files.
+for i in 1 2 3; do on $i; systemctl stop etcd; done
+for i in 1 2 3; do
+  on $i
+{{migrating: ln -s}}
+done
+serve holds second quartet
+etcdctl put second discarded
+eventually has_moved 2
+for i in 1 2 3; do
+  on $i
+  systemctl stop etcd
+  mv "$etcd.orig" "$etcd"
+{{migration: original=}}
+done
+for i in 1 2 3; do on $i; systemctl start etcd; done
+serve holds second quartet
