@@ -86,6 +86,9 @@ func updatePlaceholder(dataDir string, log *slog.Logger) {
 // checkDataDir reports why a member cannot start on its data directory. It accepts the directory of a
 // running etcd, because operators check their configuration before they stop etcd.
 func checkDataDir(c etcdflags.Config, o Options) error {
+	if err := c.CheckDefaultDataDir(); err != nil {
+		return err
+	}
 	if _, err := dryRun(c, o); !errors.Is(err, etcddir.ErrInUse) {
 		return err
 	}

@@ -3,45 +3,118 @@ package etcdflags
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/datadir"
 )
 
-// The paths of the program and of the directory for data in Quartet's container image.
 const (
+	// The paths of the program and of the directory for data in Quartet's container image.
 	imageProgram = "/quartet"
 	imageData    = "/data"
+	// bitnamiData is the data directory that the start script of Bitnami's image sets. Its volume is at or below bitnamiRoot.
+	bitnamiRoot = "/bitnami"
+	bitnamiData = "/bitnami/etcd/data"
 )
 
-// defaultDataDir returns etcd's default, <name>.etcd in the working directory. The container image starts in /, where
-// its user cannot write. In the image, a directory that is missing and cannot be created is therefore placed in /data.
-func defaultDataDir(name string) string {
-	dir := name + ".etcd"
+// imageDirs matches the data directories that are usual in the images and packages of etcd and Quartet.
+var imageDirs = []string{"/*.etcd", "/data", "/data/*.etcd", "/etcd-data", "/var/lib/etcd", "/var/lib/etcd/default", "/var/lib/etcd/*.etcd"}
+
+// host describes where the process runs.
+type host struct {
+	// root is the root directory, which tests replace.
+	root string
+	// image reports Quartet's container image, and bitnami a volume of a setup for Bitnami's image.
+	image, bitnami bool
+}
+
+// thisHost recognizes a setup for Bitnami's image by the three variables of which that image requires one.
+func thisHost() host {
 	program, _ := os.Executable() // empty after an error
-	if _, err := os.Lstat(dir); program != imageProgram || !errors.Is(err, fs.ErrNotExist) {
-		return dir
+	h := host{root: "/", image: program == imageProgram}
+	variable := cmp.Or(os.Getenv("ALLOW_NONE_AUTHENTICATION"), os.Getenv(gatewayd.RootPasswordVariable), os.Getenv(passwordFileVariable))
+	_, err := os.Stat(bitnamiRoot)
+	h.bitnami = err == nil && (h.image || variable != "")
+	return h
+}
+
+func defaultDataDir(name string) string { return thisHost().defaultDataDir(name) }
+
+// defaultDataDir returns etcd's default, <name>.etcd in the working directory. The container image starts in /, where
+// its user cannot write, so a directory that is missing and cannot be created is placed in /data there. Bitnami's
+// volume takes the place of a directory without data.
+func (h host) defaultDataDir(name string) string {
+	dir := name + ".etcd"
+	if _, err := os.Lstat(dir); h.image && errors.Is(err, fs.ErrNotExist) {
+		err = unix.Access(filepath.Dir(dir), unix.W_OK)
+		if errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
+			dir = filepath.Join(h.root, imageData, dir)
+		}
 	}
-	if err := unix.Access(filepath.Dir(dir), unix.W_OK); errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
-		return filepath.Join(imageData, dir)
+	if h.bitnami && !holdsData(dir) {
+		return filepath.Join(h.root, bitnamiData)
 	}
 	return dir
 }
 
-// warnOfDefaultDataDir begins with the words of etcd's warning. A Compose file for Bitnami's image leaves the directory
-// to that image's script, and must set one of three variables, by which it is recognized.
-func (c *Config) warnOfDefaultDataDir(env map[string]string) {
+// CheckDefaultDataDir returns an error if no data directory is set, and the member's data may be elsewhere than in the
+// default directory.
+func (c *Config) CheckDefaultDataDir() error {
+	if c.values == nil || c.values["data-dir"] != "" {
+		return nil
+	}
+	other := thisHost().otherData(c.DataDir, len(c.Members) <= 1 && !c.Existing)
+	if other == "" {
+		return nil
+	}
+	dir, _ := filepath.Abs(c.DataDir) // empty after an error
+	return fmt.Errorf("no data directory is set, and the default %s would ignore the data in %s: "+
+		"set --data-dir or ETCD_DATA_DIR to the directory that this member is to use", cmp.Or(dir, c.DataDir), other)
+}
+
+// otherData returns a directory whose data a member would overlook in its default directory dir, or "". The members of a
+// cluster can share a volume, so the directory of another name counts only for a member that is alone.
+func (h host) otherData(dir string, alone bool) string {
+	volume := filepath.Join(h.root, bitnamiData)
+	if h.bitnami && dir != volume && holdsData(volume) {
+		return volume
+	}
+	if !h.image || holdsData(dir) {
+		return ""
+	}
+	for _, pattern := range imageDirs {
+		others, _ := filepath.Glob(filepath.Join(h.root, pattern)) // the patterns are valid
+		for _, other := range others {
+			otherName := filepath.Ext(other) == ".etcd" && filepath.Base(other) != filepath.Base(dir)
+			if holdsData(other) && (alone || !otherName) {
+				return other
+			}
+		}
+	}
+	return ""
+}
+
+// holdsData reports whether a directory may be a data directory of etcd or Quartet. An unreadable directory counts.
+func holdsData(dir string) bool {
+	return slices.ContainsFunc([]string{"member", install.LogDir, datadir.UnfinishedRestore, datadir.UnfinishedMigration}, func(entry string) bool {
+		_, err := os.Lstat(filepath.Join(dir, entry))
+		return err == nil || errors.Is(err, fs.ErrPermission)
+	})
+}
+
+// warnOfDefaultDataDir begins with the words of etcd's warning.
+func (c *Config) warnOfDefaultDataDir(map[string]string) {
 	if c.values["data-dir"] != "" {
 		return
 	}
-	remedy := "set --data-dir or ETCD_DATA_DIR if the data belongs elsewhere"
-	if cmp.Or(env["ALLOW_NONE_AUTHENTICATION"], env[gatewayd.RootPasswordVariable], env[passwordFileVariable]) != "" {
-		remedy = "a volume for Bitnami's image needs ETCD_DATA_DIR=/bitnami/etcd/data"
-	}
 	dir, _ := filepath.Abs(c.DataDir) // empty after an error
-	c.warn("'data-dir' was empty; using default %s; %s", cmp.Or(dir, c.DataDir), remedy)
+	c.warn("'data-dir' was empty; using default %s; set --data-dir or ETCD_DATA_DIR if the data belongs elsewhere", cmp.Or(dir, c.DataDir))
 }
