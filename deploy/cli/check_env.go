@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -26,13 +27,14 @@ const rootPasswordBytesMax = 72
 const timingFlags = "--election-timeout=$QUARTET_ELECTION_TIMEOUT --heartbeat-interval=$QUARTET_HEARTBEAT_INTERVAL"
 
 // composeChecks are command lines that use the variables of docker-compose.yml. The addresses only satisfy required flags.
+// The empty --initial-keys hides QUARTET_INITIAL_KEYS, whose path is relative to the project.
 var composeChecks = []string{
 	"consensusd --member=name=default,peer=http://c:1 " + timingFlags,
 	"leased --consensus=c:1 --store=s:1 --log-level=$QUARTET_LOG_LEVEL --checkpoint-interval=$QUARTET_CHECKPOINT_INTERVAL --grace=$QUARTET_ELECTION_TIMEOUT " +
 		"--auto-compaction-mode=$QUARTET_AUTO_COMPACTION_MODE --auto-compaction-retention=$QUARTET_AUTO_COMPACTION_RETENTION",
-	"gatewayd --consensus=c:1 --election-timeout=$QUARTET_ELECTION_TIMEOUT --console-writes=$QUARTET_CONSOLE_WRITES " +
+	"gatewayd --consensus=c:1 --initial-keys= --election-timeout=$QUARTET_ELECTION_TIMEOUT --console-writes=$QUARTET_CONSOLE_WRITES " +
 		"--cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
-	"gatewayd --consensus=c:1 --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
+	"gatewayd --consensus=c:1 --initial-keys= --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
 }
 
 // tlsNeeds pairs a variable with the variables without which it has no effect, or locks out the backup and "quartet status".
@@ -84,7 +86,9 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 		return os.Remove(c.statusFile)
 	}
 	if c.members { // the service "check" has done the rest
-		return errors.Join(c.checkBackupRuns(), checkCommandLine("member --data-dir=/tmp/unused "+timingFlags))
+		// A member's container gets the password under another name, and the member would refuse these.
+		err = errors.Join(os.Unsetenv("QUARTET_ROOT_PASSWORD"), os.Unsetenv("QUARTET_GATEWAYD_ROOT_PASSWORD"))
+		return errors.Join(err, c.checkBackupRuns(), checkCommandLine("member --data-dir=/tmp/unused --initial-keys= "+timingFlags))
 	}
 	c.readSettings()
 	keys, err := c.readInitialKeys()
@@ -111,13 +115,23 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 		c.warn("QUARTET_GATEWAYD_CACHE_PREFIXES has a space after a comma, which becomes a part of the next prefix")
 	}
 	if err == nil && c.keysFile != "" {
-		err = durable.WriteFile(c.keysFile, keys, 0o644)
+		err = errors.Join(durable.WriteFile(c.keysFile, keys, 0o644), recordOwner(filepath.Dir(c.keysFile)))
 	}
 	if err == nil {
 		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
 		err = expectBackup(c.statusFile, c.wantsBackup)
 	}
 	return err
+}
+
+// recordOwner writes the directory that the cluster belongs to into dir. deploy/docker/apply.sh passes it, and
+// deploy/docker/owner.sh reads it. Compose's own commands pass nothing, and leave the record unchanged.
+func recordOwner(dir string) error {
+	owner := os.Getenv("CLUSTER_OWNER")
+	if owner == "" {
+		return nil
+	}
+	return durable.WriteFile(filepath.Join(dir, "owner"), []byte(owner), 0o644)
 }
 
 func (c *envCheck) warn(format string, args ...any) {
@@ -137,8 +151,7 @@ func checkGateways() error {
 // checkEngines refuses an engine that this program lacks. It also refuses the memory engine, with which only a new store starts.
 func checkEngines() (err error) {
 	for _, name := range []string{"QUARTET_ENGINE", "QUARTET_ENGINE_1", "QUARTET_ENGINE_2", "QUARTET_ENGINE_3", "QUARTET_ENGINE_4", "QUARTET_ENGINE_5"} {
-		engine := os.Getenv(name)
-		if engine != stored.EngineMemory {
+		if parsedValue(stored.Command(), "engine", os.Getenv(name)) != stored.EngineMemory {
 			err = errors.Join(err, checkCommandLine("stored --member-consensus=c:1 --data-dir=/data --engine=$"+name))
 		} else if !isIgnored(name) {
 			err = errors.Join(err, fmt.Errorf("%s=memory: a store that has data refuses this engine, and a new store loses its data at each stop; "+
@@ -166,12 +179,14 @@ func checkTLS() (err error) {
 }
 
 // checkBackupRuns refuses the backup's settings for the clusters that have no backup. An inactive profile gets only a
-// warning, because the check cannot see Compose's flag --profile.
+// warning, because the check cannot see Compose's flag --profile. So does a profile in another letter case, which Compose
+// does not activate.
 func (c *envCheck) checkBackupRuns() (err error) {
-	active := func(profile string) bool { return isListed(c.prefix+profile, "COMPOSE_PROFILES") }
+	active := func(profile string) bool { return isListed(c.prefix+profile, os.Getenv("COMPOSE_PROFILES")) }
+	profiles := strings.ToLower(os.Getenv("COMPOSE_PROFILES"))
 	for name, asks := range map[string]bool{
 		"QUARTET_BACKUP_DIR": isOn("QUARTET_BACKUP_DIR"), "QUARTET_BACKUP_URL": isOn("QUARTET_BACKUP_URL"),
-		"COMPOSE_PROFILES": active("backup") || isListed("backup", "COMPOSE_PROFILES"),
+		"COMPOSE_PROFILES": isListed(c.prefix+"backup", profiles) || isListed("backup", profiles),
 	} {
 		c.wantsBackup = c.wantsBackup || (asks && !isIgnored(name))
 		switch {
@@ -200,7 +215,7 @@ func checkOutputs(dir string) (err error) {
 	if url == "" {
 		return err
 	}
-	if !strings.HasPrefix(url, "s3://") {
+	if !strings.HasPrefix(strings.ToLower(url), "s3://") {
 		return errors.Join(err, errors.New("QUARTET_BACKUP_URL: must begin with s3://; for a directory, set QUARTET_BACKUP_DIR"))
 	}
 	_, refusal := openBackup("QUARTET_BACKUP_URL", url)
@@ -209,6 +224,14 @@ func checkOutputs(dir string) (err error) {
 	}
 	names := strings.NewReplacer("AWS_ACCESS_KEY_ID", "QUARTET_BACKUP_KEY_ID", "AWS_SECRET_ACCESS_KEY", "QUARTET_BACKUP_SECRET")
 	return errors.Join(err, errors.New(names.Replace(refusal.Error())))
+}
+
+// parsedValue returns a value in the standard spelling in which a daemon's flag stores it, or "" if the flag refuses it.
+func parsedValue(daemon *cobra.Command, flag, value string) string {
+	if daemon.Flags().Set(flag, value) != nil {
+		return ""
+	}
+	return daemon.Flag(flag).Value.String()
 }
 
 // checkCommandLine runs a line of composeChecks with --print-config. It omits the flags whose variables are empty. The

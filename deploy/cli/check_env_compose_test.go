@@ -232,6 +232,13 @@ func TestCheckEnvFile(t *testing.T) {
 		{env: "ETCD_PEER_CLIENT_CERT_AUTH=true", refusal: "override file"},
 		{env: "QUARTET_GATEWAYD_AUTH_TOKEN=jwt", override: "# ${QUARTET_GATEWAYD_AUTH_TOKEN}", refusal: "override file"},
 		{env: "COMPOSE_PROFILES=single,backup", refusal: "only the default cluster"},
+		{env: "QUARTET_ENGINE=Memory", refusal: "QUARTET_ENGINE=memory"},
+		{env: "QUARTET_ENGINE_2= MEMORY ", refusal: "QUARTET_ENGINE_2=memory"},
+		{env: "QUARTET_ENGINE=Pebble\nQUARTET_LOG_LEVEL=WARN\nQUARTET_CONSOLE_WRITES=Yes\nQUARTET_GATEWAYD_CLIENT_CERT_AUTH=Off"},
+		{env: "QUARTET_GATEWAYD_CLIENT_CERT_AUTH=ON", refusal: "set QUARTET_GATEWAYD_TRUSTED_CA_FILE"},
+		{env: "QUARTET_GATEWAYD_CLIENT_CERT_AUTH=Enabled", refusal: "must be true or false"},
+		{env: "QUARTET_ROOT_PASSWORD: No", refusal: skipped},
+		{env: "COMPOSE_PROFILES=Backup", warning: "profile backup"},
 		{env: "QUARTET_GATEWAYS=0", refusal: "QUARTET_GATEWAYS"},
 		{env: "QUARTET_GATEWAYS=two", refusal: "QUARTET_GATEWAYS"},
 		{env: "QUARTET_GATEWAYD_CLIENT_CRL_FILE=none", refusal: "every client would be rejected"},
@@ -266,6 +273,14 @@ func TestCheckEnvFile(t *testing.T) {
 			!strings.Contains(out, test.refusal+test.warning) || strings.Contains(out, "hunter2") {
 			t.Errorf("for %+q, the check printed %s", test, out)
 		}
+	}
+}
+
+func TestCheckOfMembersAcceptsThePasswordAndTheKeys(t *testing.T) {
+	check := readComposeFile(t, composeFiles[""])["check-members"]
+	out, passed := check.check(t, map[string]string{".env": "QUARTET_ROOT_PASSWORD=hunter2\nQUARTET_INITIAL_KEYS=keys.yaml"})
+	if !passed || strings.Contains(out, "warning") {
+		t.Errorf("the check printed %s", out)
 	}
 }
 

@@ -46,7 +46,7 @@ func (c *envCheck) readSettings() {
 		}
 		if i == 0 && c.prefix != "" && lines["COMPOSE_PROFILES"] != "" {
 			c.warn("an include ignores COMPOSE_PROFILES in the clone's .env; set it in the application's .env")
-			c.wantsBackup = strings.Contains(lines["COMPOSE_PROFILES"], "backup") && !isIgnored("COMPOSE_PROFILES")
+			c.wantsBackup = strings.Contains(strings.ToLower(lines["COMPOSE_PROFILES"]), "backup") && !isIgnored("COMPOSE_PROFILES")
 		}
 		paths, _ := filepath.Glob(filepath.Join(dir, "*compose.override.y*ml")) // the pattern is valid
 		for _, path := range paths {

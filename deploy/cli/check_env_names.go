@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/gatewayd"
 )
 
 // protection is a variable of docker-compose.yml that protects the cluster. The other fields recognize wrong names for it.
@@ -19,6 +21,9 @@ type protection struct {
 	words    string // a pattern for names that begin with QUARTET_; an application's ETCD_PASSWORD must not match
 }
 
+// clientCertAuthVariable is the only protection that is a Boolean.
+const clientCertAuthVariable = "QUARTET_GATEWAYD_CLIENT_CERT_AUTH"
+
 // protections has the specific words before the general ones.
 var protections = []protection{
 	{"", "AUTH_TOKEN AUTH_TOKEN_TTL BCRYPT_COST CIPHER_SUITES CORS HOST_WHITELIST TLS_MAX_VERSION WITHOUT_JSON PEER_AUTO_TLS PEER_CERT_FILE " +
@@ -27,7 +32,7 @@ var protections = []protection{
 	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_CN", "", "ALLOWED_(CN|NAME)|_CN$"},
 	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME", "", "ALLOWED_HOST"},
 	{"QUARTET_GATEWAYD_TRUSTED_CA_FILE", "CLIENT_CERT_FILE CLIENT_CA_FILE", "(TRUSTED|CLIENT|GATEWAYD)_CA(_|$)"},
-	{"QUARTET_GATEWAYD_CLIENT_CERT_AUTH", "", "CLIENT_CERT|(CERT|CLIENT)_AUTH|MTLS"},
+	{clientCertAuthVariable, "", "CLIENT_CERT|(CERT|CLIENT)_AUTH|MTLS"},
 	{"QUARTET_GATEWAYD_TLS_MIN_VERSION", "", "TLS_MIN|MIN_TLS|TLS_VERSION"},
 	{"QUARTET_GATEWAYD_KEY_FILE", "", "(TLS|GATEWAYD)_KEY$"},
 	{"QUARTET_GATEWAYD_CERT_FILE", "AUTO_TLS", "_(TLS|SSL|HTTPS|CERT)"},
@@ -48,6 +53,7 @@ var (
 		QUARTET_BACKUP_SECRET QUARTET_TLS_CA QUARTET_TLS_CLIENT_CERT QUARTET_TLS_CLIENT_KEY QUARTET_ENV_FILE QUARTET_CHECK_IGNORE QUARTET_PEER_BIND`)
 	namePrefix = regexp.MustCompile(`^(QUARTET_|ETCD_|GATEWAYD_)+(GATEWAY_|MEMBER_|SINGLE_|COMPACT_|UP_)?`)
 	offValue   = regexp.MustCompile(`^(?i:|0|f|false|n|no|off|none|disabled|\$\{\w+:?-(|false)\})$`)
+	emptyValue = regexp.MustCompile(`^(\$\{\w+:?-\})?$`)
 )
 
 // checkNames refuses each setting that asks for a protection that is off, and warns about Quartet's other unused names.
@@ -57,7 +63,11 @@ func (c *envCheck) checkNames() (err error) {
 		standard := strings.ToUpper(strings.NewReplacer("-", "_", ".", "_").Replace(name))
 		own := strings.HasPrefix(standard, "QUARTET_")
 		right, protects := findProtection(standard, own)
-		missing := protects && !offValue.MatchString(c.settings[name]) && !isOn(right)
+		off := offValue
+		if name == right && name != clientCertAuthVariable { // to a daemon, "no" is a password like any other
+			off = emptyValue
+		}
+		missing := protects && !off.MatchString(strings.TrimSpace(c.settings[name])) && !isOn(right)
 		use := `(?m)^[^#\n]*\b`
 		if right != "" { // an application's use of the variable protects nothing
 			use += `QUARTET_(GATEWAYD|MEMBER)_\w+[:=][ "']*\$\{?`
@@ -117,15 +127,15 @@ func isNear(name, target string, edits int) bool {
 // path "none" is a path.
 func isOn(variable string) bool {
 	value := os.Getenv(variable)
-	if variable == "QUARTET_GATEWAYD_CLIENT_CERT_AUTH" {
-		return !offValue.MatchString(strings.TrimSpace(value))
+	if variable == clientCertAuthVariable {
+		return parsedValue(gatewayd.Command(), "client-cert-auth", value) == "true"
 	}
 	return value != ""
 }
 
-func isIgnored(name string) bool { return isListed(name, "QUARTET_CHECK_IGNORE") }
+func isIgnored(name string) bool { return isListed(name, os.Getenv("QUARTET_CHECK_IGNORE")) }
 
-// isListed reports whether the comma-separated list in a variable has an item.
-func isListed(item, variable string) bool {
-	return slices.Contains(strings.Fields(strings.ReplaceAll(os.Getenv(variable), ",", " ")), item)
+// isListed reports whether a comma-separated list has an item.
+func isListed(item, list string) bool {
+	return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", " ")), item)
 }

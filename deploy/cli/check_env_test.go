@@ -55,6 +55,7 @@ func TestCheckEnvOutputs(t *testing.T) {
 	const bucket = "s3://backups/production?endpoint=http://127.0.0.1:1"
 	for _, test := range []struct{ name, settings, want string }{
 		{"bucket", "QUARTET_BACKUP_URL=" + bucket + " AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret", ""},
+		{"scheme in capitals", "QUARTET_BACKUP_URL=S" + bucket[1:] + " AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret", ""},
 		{"bucket without secret", "QUARTET_BACKUP_URL=" + bucket + " AWS_ACCESS_KEY_ID=id", "QUARTET_BACKUP_SECRET"},
 		{"bucket without credentials", "QUARTET_BACKUP_URL=" + bucket, "QUARTET_BACKUP_KEY_ID"},
 		{"misspelled parameter", "QUARTET_BACKUP_URL=" + bucket + "&regoin=eu", "QUARTET_BACKUP_URL"},

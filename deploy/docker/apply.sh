@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Brings the working directory's Compose project to its files and images. It starts a stopped cluster. In a running
-# cluster, it restarts only what has changed, one member at a time. It keeps no state, so it can be repeated after an
-# interruption. It must run with bash 3.2, which macOS has.
+# cluster, it restarts only what has changed, one member at a time. It records no progress, so it can be repeated after
+# an interruption. It must run with bash 3.2, which macOS has.
 #
 #   apply.sh [FLAG of Compose...] [-- ARGUMENT of "up"...]
 #   apply.sh --upgrade [FLAG of Compose...]                   (see upgrade.sh)
 set -euo pipefail
-for part in project repair members resize gateways messages; do . "$(dirname "$0")/$part.sh"; done
+scripts=$(dirname "$0")
+for part in project owner repair members resize gateways messages; do . "$scripts/$part.sh"; done
 
 update_compact() {
   select_members "${compact[@]}"
@@ -76,20 +77,19 @@ case $(compose version --short | tr -d v) in
 esac
 
 config=$(compose --profile={,quartet-}{compact,single} config 2>/dev/null) || compose config --quiet
-prefix=$(sed -n 's/^  quartet-gatewayd:$/quartet-/p' <<<"$config" | sort -u) # of include.yml
+find_project
+require_owner "$new_image"
 gateway=${prefix}gatewayd
 single=${prefix}single
 backup=${prefix}backup
 compact=("$prefix"member-{1,2,3})
 numbers=$(sed -n "s/^  ${prefix}consensusd-\([0-9]*\):\$/\1/p" <<<"$config" | sort -nu) # member N has the name mN
 backend=("${prefix}nats" $(services_in "$numbers" consensusd stored leased))
-new_image=$(service_config "${prefix}certs" | sed -n 's/^    image: //p')
 replicas=$(sed -n "s/.*--scale[= ]$gateway=\([0-9]*\).*/\1/p" <<<"$*")
 replicas=${replicas:-$(service_config "$gateway" | sed -n 's/^ *replicas://p' | tr -dc 0-9)}
 
-quietly compose up --no-start "${prefix}certs" # "run" would start the old container, with its old host names
-run_once "${prefix}check"                      # "up" would hide the warnings, and may stop containers before it fails
-project=$(docker inspect --format '{{index .Config.Labels "com.docker.compose.project"}}' $(compose ps --all --quiet "${prefix}certs" 2>/dev/null) | sort -u)
+quietly compose up --no-start "${prefix}certs"      # "run" would start the old container, with its old host names
+run_once -e "CLUSTER_OWNER=$owner" "${prefix}check" # "up" would hide the warnings, and may stop containers before it fails
 read_hashes
 split_runs=$(running quartet "$gateway" "${backend[@]}")
 compact_runs=$(running "${compact[@]}")

@@ -15,7 +15,7 @@ update_gateways() {
 lose_election_timeout() {
   local id
   id=$(running "$gateway" | tail -1)
-  [[ $id && $(environment_of "$id") =~ _ELECTION_TIMEOUT=[0-9] && ! $(service_config "$gateway") =~ _ELECTION_TIMEOUT:\ .?[0-9] ]]
+  [[ $id && $(environment_of "$id" | nonempty) == *_ELECTION_TIMEOUT* && $(service_config "$gateway" | nonempty) != *_ELECTION_TIMEOUT* ]]
 }
 
 # scale_gateways removes surplus gateways that do not serve before Compose chooses any, because Compose goes by their numbers.

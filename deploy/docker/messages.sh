@@ -3,7 +3,7 @@
 login_advice="Set QUARTET_ROOT_PASSWORD to root's current password, so that this command can check the members."
 
 # protections reads variables, as in an environment or a Compose file, and prints the kinds that clients must match.
-protections() { sed -nE "/(=|: \"\"|: '')\$/d; s/^ *QUARTET_(GATEWAYD|MEMBER)_(CERT_FILE|TRUSTED_CA_FILE|ROOT_PASSWORD)[=:].*/\2/p" | sort -u; }
+protections() { nonempty | sed -nE 's/^QUARTET_(GATEWAYD|MEMBER)_(CERT_FILE|TRUSTED_CA_FILE|ROOT_PASSWORD)$/\2/p' | sort -u; }
 
 # announce names the changes that clients will notice.
 announce() {

@@ -1,5 +1,5 @@
-# Functions that examine and change the containers of a Compose project. apply.sh sources this file, and sets "program"
-# (Compose with its flags), "project", "prefix", "no_deps" and "config" (the output of "compose config").
+# Functions that examine and change the containers of a Compose project. apply.sh and up.sh source this file, and set
+# "program" (Compose with its flags), "project", "prefix", "no_deps" and "config" (the output of "compose config").
 
 : "${WAIT_SECONDS:=600}"
 # A wait that takes this long explains itself once.
@@ -24,6 +24,9 @@ run_once() { compose run --rm -T "$@" 2>&1 | sed -E '/^ *(Creating|Starting|Cont
 service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
 
 read_hashes() { hashes=$(compose --profile="$prefix"{compact,single,backup} config --hash='*' 2>/dev/null); }
+
+# volumes prints the key and the name of each volume of the project.
+volumes() { docker volume ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.volume"}} {{.Name}}'; }
 
 # list SERVICE... prints a line for each container of the services: its ID, service and state, and "outdated" if "up" would
 # replace it. Docker shows the ID of an image in place of its name once that name belongs to another image.
@@ -68,6 +71,9 @@ are_healthy() { [[ $(docker inspect --format '{{.State.Status}} {{.State.Health.
 remove() { (($# == 0)) || quietly docker rm $(docker stop "$@"); }
 
 environment_of() { docker inspect --format '{{range .Config.Env}}{{println .}}{{end}}' "$1"; }
+
+# nonempty reads variables, as in an environment or a Compose file, and prints the names of those that a daemon takes as set.
+nonempty() { sed -nE "/^ *[A-Z0-9_]+(=|: \"\"|: '')\$/d; s/^ *([A-Z0-9_]+)[=:].*/\1/p"; }
 
 # has_fixed_port ID... succeeds if a second container of the same service could not publish its ports.
 has_fixed_port() { [[ $(docker inspect --format '{{range .HostConfig.PortBindings}}{{range .}}{{.HostPort}}{{end}}{{end}}' "$@") == *[1-9]* ]]; }

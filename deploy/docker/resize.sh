@@ -39,9 +39,6 @@ is_member() { [[ $2 == *" m$1 "* || $2 == *"//${prefix}consensusd-$1:"* ]]; }
 # added_numbers prints the numbers of the members that a second file has added to the first three.
 added_numbers() { sed 1,3d <<<"$numbers"; }
 
-# volumes prints the key and the name of each volume of the project.
-volumes() { docker volume ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.volume"}} {{.Name}}'; }
-
 # set_aside NUMBER removes the containers of a member that is not in the cluster, and moves its data to a subdirectory.
 set_aside() {
   local volume

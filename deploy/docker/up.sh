@@ -3,16 +3,27 @@
 # Compose's "up". With --upgrade, it runs upgrade.sh instead.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-fail() { echo "$1" >&2; exit 1; }
+scripts=deploy/docker
+for part in project owner; do . "$scripts/$part.sh"; done
 
 command -v docker >/dev/null || fail 'Docker is not installed (Debian package docker.io). "make run" needs no Docker.'
-compose='docker compose'
-$compose version &>/dev/null || compose=docker-compose
-command -v "${compose% *}" >/dev/null || fail 'Docker Compose is not installed (Debian package docker-compose).'
+program=(docker compose)
+docker compose version &>/dev/null || program=(docker-compose)
+command -v "${program[0]}" >/dev/null || fail 'Docker Compose is not installed (Debian package docker-compose).'
 docker ps >/dev/null || fail 'The Docker daemon is unreachable. Start it, and check that your user is in the group docker.'
 
-# Compose resolves QUARTET_IMAGE, which may be in .env.
-image=$($compose config | sed -n '/^  certs:$/,/^    image:/s/^    image: //p')
+config=$(compose config)
+find_project
+image=$new_image
+# The build below moves the image's tag, so the owner is checked first. apply.sh checks again, when the image exists.
+if ! docker image inspect "$image" &>/dev/null; then
+  require_owner ''
+elif [[ -e bin ]]; then
+  require_owner "$image"
+else
+  require_owner "$image" 'an unknown directory' # this clone has built nothing, so it has hardly started a cluster
+fi
+
 if go list -m &>/dev/null; then
   echo 'Building bin/quartet and bin/etcdctl. The first build takes some minutes.'
   make -s build
@@ -20,7 +31,7 @@ if go list -m &>/dev/null; then
 else
   echo 'Go is missing or cannot read go.work, so the build needs the base image of the Dockerfile.'
   # On the containerd image store, an attestation gives each build a new image ID, for which every container would restart.
-  build=(env BUILDX_NO_DEFAULT_ATTESTATIONS=1 $compose build certs)
+  build=(env BUILDX_NO_DEFAULT_ATTESTATIONS=1 "${program[@]}" build certs)
 fi
 
 # An image that was pulled or derived, for example with another engine, must not be replaced.

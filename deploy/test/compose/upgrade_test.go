@@ -22,7 +22,7 @@ import (
 type release struct{ version, commit string }
 
 var (
-	newestRelease = release{"0.8.0", "808b5696"}
+	newestRelease = release{"0.9.0", "6cac1ed9"}
 	// An upgrade from oldRelease has further steps, which docs/reference/upgrades.md lists. It replaces the signing key of
 	// a restored cluster, moves the peer ports of the profile compact, and needs a build by hand for an image's own name.
 	oldRelease = release{"0.6.0", "8c3e2e56"}

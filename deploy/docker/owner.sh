@@ -1,0 +1,50 @@
+# The step of up.sh and apply.sh that keeps one directory from changing the cluster of another. Compose names a project
+# after its directory, so two clones with the same name would share their containers and volumes.
+
+# find_project sets "prefix" and "new_image" from the configuration, and also "project" and "owner". The owner is the
+# directory to which this run's cluster belongs: the clone, or the application that includes it.
+find_project() {
+  prefix=$(sed -n 's/^  quartet-gatewayd:$/quartet-/p' <<<"$config" | sort -u) # of include.yml
+  new_image=$(service_config "${prefix}certs" | sed -n 's/^    image: //p')
+  project=$(sed -n 's/^name: //p' <<<"$config" | tr -d "\"'")
+  # Compose 1.29 shows the project's name only in its log.
+  [[ $project ]] || project=$(compose --verbose ps --quiet "${prefix}certs" 2>&1 | sed -n "s/.*'com.docker.compose.project=\([^']*\)'.*/\1/p" | sed -n 1p)
+  owner=$([[ $prefix ]] || CDPATH= cd "$scripts/../.." && pwd -P)
+}
+
+# recorded_owner IMAGE prints the owner that the service "check" has written to the volume "tmp". The record outlives the
+# containers, and is deleted with the data. The container that mounts the volume is never started.
+recorded_owner() {
+  local volume id
+  volume=$(volumes | sed -n "s/^${prefix}tmp //p")
+  [[ $1 && $volume ]] && id=$(docker create --network=none --volume="$volume:/tmp:ro" "$1" 2>/dev/null) || return 0
+  docker cp "$id:/tmp/owner" - 2>/dev/null | tar -xOf - 2>/dev/null || true # older releases and Compose's "up" write no record
+  quietly docker rm "$id"
+}
+
+# container_owners prints the directories from which Compose has created the project's containers, including stopped ones.
+container_owners() {
+  docker ps --all --quiet --filter=label=com.docker.compose.project="$project" | while read -r id; do
+    docker inspect --format '{{index .Config.Labels "com.docker.compose.project.working_dir"}}
+{{range .Mounts}}{{if eq .Destination "/application"}}{{.Source}}{{end}}{{end}}' "$id"
+  done | sed '/^$/d' | sort -u
+}
+
+# require_owner IMAGE [DEFAULT] fails if the project has a cluster that belongs to another directory. Without IMAGE, it
+# examines only the containers. DEFAULT describes the owner of volumes that have neither a record nor containers.
+require_owner() {
+  local owners directory
+  [[ ${TAKE_OVER-} != "$project" && $(volumes | grep "^$prefix") ]] || return 0
+  owners=$(recorded_owner "$1")
+  [[ $owners ]] || owners=$(container_owners)
+  [[ ${owners:=${2-}} ]] || return 0
+  while IFS= read -r directory; do
+    # With include.yml, Compose 1.29 takes the directory of that file, and of these scripts, for the project's.
+    [[ ! $directory -ef $owner && ! $directory -ef $scripts ]] || return 0
+  done <<<"$owners"
+  fail "The Compose project $project has a cluster that belongs to $(sed -n 1p <<<"$owners"), not to $owner. Nothing was changed." \
+    '- To run a second cluster, set COMPOSE_PROJECT_NAME, QUARTET_IMAGE, QUARTET_PORTS and QUARTET_CONSOLE_PORT to new values in .env.' \
+    '  See "Run two clusters" in docs/reference/compose.md.' \
+    "- To take over the cluster and its data, for example after you moved or cloned the directory, first bring along its .env and" \
+    "  override files. Then repeat the command once, with TAKE_OVER=$project before it."
+}
