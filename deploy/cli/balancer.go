@@ -48,7 +48,7 @@ The program also runs this command if it is invoked as "etcd gateway start".`,
 			}
 			return cobra.NoArgs(cmd, args)
 		},
-		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			config.Endpoints, err = parseEndpoints(endpoints)
 			err = errors.Join(err, logs.Validate())
 			if err != nil {
@@ -58,6 +58,9 @@ The program also runs this command if it is invoked as "etcd gateway start".`,
 			defer stop()
 			return logs.Run(ctx, nil, func(log *slog.Logger) error {
 				config.Log = log.With("daemon", "balancer")
+				if len(args) > 1 {
+					config.Log.Warn(`the arguments after "start" are ignored; separate endpoints with commas`, "count", len(args)-1)
+				}
 				return runBalancer(ctx, config, discovery)
 			})
 		},

@@ -48,6 +48,7 @@ func Main() {
 		os.Exit(0)
 	}
 	root.SetArgs(args)
+	noteRepeatedFlags(root, args)
 	os.Args = keytext.HideArguments(os.Args) // /debug/vars and /debug/pprof/cmdline serve os.Args to everyone
 	cmd, err := root.ExecuteC()
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
@@ -133,6 +134,7 @@ To replace an etcd member, run "quartet member" with etcd's flags.`,
 		Version:       versionText(),
 
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
+			warnOfIgnoredInput(cmd)
 			err := checkDefaultEndpoint(cmd, args)
 			if err != nil {
 				return err

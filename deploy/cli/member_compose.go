@@ -25,12 +25,15 @@ func composeMemberCommand() *cobra.Command {
 	}
 }
 
-// adaptComposeMember gives the gateways' TLS variables etcd's names, and rewrites args. With a certificate, the client URLs
+// adaptComposeMember renames the gateways' TLS variables to etcd's, and rewrites args. With a certificate, the client URLs
 // use https. The alias of the peer listener becomes its IP address, so the port is open on only that network.
 func adaptComposeMember(args []string) error {
 	const metricsVariable = "ETCD_LISTEN_METRICS_URLS"
+	secure := isOn("QUARTET_GATEWAYD_CERT_FILE")
 	for name, value := range settings.Variables(os.Environ(), "QUARTET_GATEWAYD_") {
-		_ = os.Setenv(strings.Replace(name, "QUARTET_GATEWAYD_", "ETCD_", 1), value) // it fails only for what no environment holds
+		// These calls fail only for names and values that no environment can hold.
+		_ = os.Setenv(strings.Replace(name, "QUARTET_GATEWAYD_", "ETCD_", 1), value)
+		_ = os.Unsetenv(name)
 	}
 	_ = os.Setenv(metricsVariable, withHealthURL(os.Getenv(metricsVariable)))
 	var flag string // to which the argument belongs
@@ -40,7 +43,7 @@ func adaptComposeMember(args []string) error {
 		}
 		switch before, host, _ := strings.Cut(arg, "http://"); {
 		case arg == flag:
-		case strings.HasSuffix(flag, "-client-urls") && isOn("QUARTET_GATEWAYD_CERT_FILE"):
+		case strings.HasSuffix(flag, "-client-urls") && secure:
 			args[i] = strings.ReplaceAll(arg, "http://", "https://")
 		case strings.HasSuffix(flag, "-listen-metrics-urls"):
 			args[i] = withHealthURL(arg)

@@ -38,7 +38,9 @@ a NATS cluster, so give all stores and gateways the same one.`,
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			return logs.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error {
-				return runNATS(ctx, listen, &tls, log.With("daemon", "nats"))
+				log = log.With("daemon", "nats")
+				source.LogWarnings(log)
+				return runNATS(ctx, listen, &tls, log)
 			})
 		},
 	}

@@ -84,7 +84,10 @@ output. You can kill, pause and restart these processes manually to test failure
 			c.initialKeys = cmd.Flag("initial-keys").Value.String()
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
-			return c.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error { return c.run(ctx, log, cmd.OutOrStdout()) })
+			return c.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error {
+				source.LogWarnings(log)
+				return c.run(ctx, log, cmd.OutOrStdout())
+			})
 		},
 	}
 	fs := cmd.Flags()

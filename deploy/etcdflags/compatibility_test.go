@@ -92,11 +92,11 @@ func TestInputsMeanWhatTheyMeanToEtcd(t *testing.T) {
 
 		{input: input{file: "name:\nheartbeat-interval: ~\ninitial-cluster-token:\nauth-token: null\nlisten-peer-urls: ''\nclient-transport-security:\n"}},
 		{input: input{file: "enable-pprof: yes\nstrict-reconfig-check: Off\n"}, same: "--enable-pprof --strict-reconfig-check=false"},
-		{input: input{file: "Name: a\nDATA-DIR: b\ndata-dir: c\nDATA-DIR: d\n"}, same: "--name=a --data-dir=c"},
+		{input: input{file: "Name: a\nDATA-DIR: b\ndata-dir: c\nDATA-DIR: d\n"}, same: "--name=a --data-dir=c", warning: "line 4 repeats it"},
 		{input: input{file: "debug: maybe\n"}, warning: "debug is ignored"},
 		{input: input{file: "log-package-levels: [{a: b}]\n"}, warning: "log-package-levels is ignored"},
 		{input: input{file: "auto-compaction-retention: 1.0\n"}, same: "--auto-compaction-retention=1"},
-		{input: input{file: "name: a\nname: b\n"}, same: "--name=b"},
+		{input: input{file: "name: a\nname: b\n"}, same: "--name=b", warning: "line 2 repeats it"},
 		{input: input{file: "{\n\t\"name\": \"a\",\n\t\"quota-backend-bytes\": 8.589934592e+09,\n\t\"corrupt-check-time\": 6e10\n}"}, same: "--name=a --quota-backend-bytes=8589934592 --corrupt-check-time=1m"},
 		{input: input{file: "<<: [{name: a}, {name: b, data-dir: c}]\n"}, same: "--name=a --data-dir=c"},
 		{input: input{file: "experimental-snapshot-catch-up-entries: 7\nself-signed-cert-validity: 0\n"}, same: "--snapshot-catchup-entries=7"},

@@ -7,18 +7,28 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/pflag"
+
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/settings"
 )
 
-// ownEnvironment sets those of Quartet's own flags that are not on the command line from QUARTET_MEMBER_*.
-func (f *Flags) ownEnvironment(environ []string, origins settings.Origins) error {
+// ownEnvironment sets those of Quartet's own flags that are not on the command line from QUARTET_MEMBER_*. It warns of
+// the variables that a member does not read, except ETCD_*, which etcdEnvironment examines.
+func (f *Flags) ownEnvironment(environ []string, origins settings.Origins) (warnings []string, err error) {
 	const prefix = "QUARTET_MEMBER_"
-	env := settings.Variables(environ, prefix)
-	for _, row := range table {
-		delete(env, settings.VariableName(prefix, row.name))
-	}
-	return origins.SetFromVariables(f.fs, prefix, env)
+	own := pflag.NewFlagSet("", pflag.ContinueOnError)
+	var etcdNames []string
+	f.fs.VisitAll(func(set *pflag.Flag) {
+		if isOwn(set.Name) {
+			own.AddFlag(set)
+		} else {
+			etcdNames = append(etcdNames, settings.VariableName("ETCD_", set.Name))
+		}
+	})
+	env := settings.Variables(environ, "")
+	maps.DeleteFunc(env, func(name, _ string) bool { return strings.HasPrefix(name, "ETCD_") })
+	return settings.IgnoredVariables(env, append(settings.VariableNames(own, prefix), etcdNames...)), origins.SetFromVariables(own, prefix, env)
 }
 
 // etcdEnvironment sets etcd's flags from ETCD_*. Warnings never show a value, because the variables

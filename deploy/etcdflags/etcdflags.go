@@ -101,21 +101,24 @@ func Register(fs *pflag.FlagSet) *Flags {
 // experimental is in front of the names that many flags had until etcd 3.6.
 const experimental = "experimental-"
 
-// Config reads the flags and their ETCD_* twins in environ (as os.Environ
-// gives it), or the configuration file. It returns every violation at once.
+// Config reads the flags and their variables in environ, which has the form of os.Environ, or else the
+// configuration file. It names unused input in Warnings or WithoutEffect, and returns all violations at once.
 // The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
 	c := Config{values: make(map[string]string), Origins: settings.Origins{}, Gateway: gatewayd.DefaultConfig()}
 	c.onCommandLine = make(map[string]bool)
 	f.fs.Visit(func(set *pflag.Flag) { c.onCommandLine[set.Name] = true })
-	problems := []error{f.ownEnvironment(environ, c.Origins)}
+	ownWarnings, err := f.ownEnvironment(environ, c.Origins)
+	problems := []error{err}
 	warnings, invalid := f.etcdEnvironment(environ, c.Origins)
+	c.Warnings = append(warnings, ownWarnings...)
 	if path := f.fs.Lookup("config-file").Value.String(); path != "" {
 		clear(c.onCommandLine)
 		problems = append(problems, f.file(path, &c)...)
 	} else {
-		c.Warnings, problems = warnings, append(problems, invalid...)
+		problems = append(problems, invalid...)
 	}
+	c.Warnings = append(c.Warnings, settings.IgnoredFlags(f.fs)...)
 	for _, row := range table {
 		set := f.fs.Lookup(row.name)
 		v, err := row.canonical(set.Value.String())
@@ -145,7 +148,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 	c.clients()
 	env := settings.Variables(environ, "")
 	c.warnOfDefaultDataDir(env)
-	problems = append(problems, c.rootPassword(env))
+	problems = append(problems, c.rootPassword(env), f.checkMisplacedPassword(&c, env))
 	console := f.fs.Lookup("console-listen")
 	problems = append(problems, c.security(console != nil && console.Changed)...)
 	return c, c.Origins.Explain(errors.Join(problems...))

@@ -59,21 +59,25 @@ func keyOf(flag string) string {
 
 // readFile returns the entries of etcd's configuration file, with keys in lower case. As in etcd's
 // decoder, a null value is the same as no key, and of two spellings of a key the lower-case one counts.
-func readFile(path string) ([]settings.Entry, error) {
-	entries, err := settings.ReadLenient(path)
+// The warnings name the parts of the file that were skipped.
+func readFile(path string) (entries []settings.Entry, warnings []string, err error) {
+	entries, warnings, err = settings.ReadWithWarnings(path)
 	slices.SortStableFunc(entries, func(a, b settings.Entry) int { return strings.Compare(a.Key, b.Key) })
 	for i := range entries {
 		entries[i].Key = strings.ToLower(entries[i].Key)
 	}
-	return slices.DeleteFunc(entries, func(e settings.Entry) bool { return e.Null }), err
+	return slices.DeleteFunc(entries, func(e settings.Entry) bool { return e.Null }), warnings, err
 }
 
 // file sets the flags from etcd's configuration file. As in etcd, other flags and variables of etcd
 // are ignored then, and so are unknown keys. It records both in c. Quartet's own flags still count.
 func (f *Flags) file(path string, c *Config) (problems []error) {
-	entries, err := readFile(path)
+	entries, warnings, err := readFile(path)
 	if err != nil {
 		return []error{fmt.Errorf("--config-file: %w", err)}
+	}
+	for _, warning := range warnings {
+		c.warn("%s: %s", path, warning)
 	}
 	for _, row := range table {
 		if set := f.fs.Lookup(row.name); set.Changed && row.name != "config-file" {
@@ -169,7 +173,7 @@ func (f *Flags) LevelFrom() func() (string, error) {
 		return nil
 	}
 	return func() (string, error) {
-		entries, err := readFile(path)
+		entries, _, err := readFile(path)
 		if i := slices.IndexFunc(entries, func(e settings.Entry) bool { return e.Key == "log-level" }); i >= 0 {
 			return strings.Join(entries[i].Values, ","), err
 		}

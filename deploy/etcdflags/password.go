@@ -49,3 +49,18 @@ func (c *Config) rootPassword(env map[string]string) error {
 	c.Gateway.NewClusterPassword = password
 	return nil
 }
+
+// checkMisplacedPassword refuses to form a cluster without auth while the password is in the variable of another
+// command. A member with data only warns of the variable, so that an upgrade does not stop it.
+func (f *Flags) checkMisplacedPassword(c *Config, env map[string]string) error {
+	file := f.fs.Lookup("root-password-file")
+	if c.Gateway.RootPassword != "" || c.Gateway.NewClusterPassword != "" || (file != nil && file.Changed) || c.HasData() || c.Existing {
+		return nil
+	}
+	for _, name := range []string{"QUARTET_ROOT_PASSWORD", "QUARTET_GATEWAYD_ROOT_PASSWORD"} {
+		if env[name] != "" {
+			return fmt.Errorf("a member does not read %s, so the new cluster would have no auth; set QUARTET_MEMBER_ROOT_PASSWORD, or unset %[1]s", name)
+		}
+	}
+	return nil
+}

@@ -23,6 +23,10 @@ func TestRootPasswordVariables(t *testing.T) {
 		{input: input{env: variable + long}, want: long, warns: true},
 		{input: input{env: variable + file + "absent"}, want: "secret", warns: true},
 		{input: input{env: file + "absent", args: join}, warns: true},
+		{input: input{env: "QUARTET_ROOT_PASSWORD=secret"}, warns: true, refused: true},
+		{input: input{env: "QUARTET_GATEWAYD_ROOT_PASSWORD=secret"}, warns: true, refused: true},
+		{input: input{env: "QUARTET_ROOT_PASSWORD=secret", args: join}, warns: true},
+		{input: input{env: variable + " QUARTET_ROOT_PASSWORD=secret"}, want: "secret", warns: true},
 		{input: input{env: file + "secret"}, refused: true},
 		{input: input{env: file + writeFile(t, "\n")}, refused: true},
 	} {

@@ -158,7 +158,9 @@ SIGHUP reloads the log level from that file.`,
 			defer stop()
 			p.trace.Service, p.trace.Instance = "quartet", name+" "+p.listen
 			return p.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error {
-				return run(ctx, log.With("daemon", name), p, build)
+				log = log.With("daemon", name)
+				source.LogWarnings(log)
+				return run(ctx, log, p, build)
 			})
 		},
 	}
@@ -173,6 +175,7 @@ SIGHUP reloads the log level from that file.`,
 // /debug/vars and /debug/pprof/cmdline serve to everyone.
 func Main(cmd *cobra.Command) {
 	cobra.OnInitialize(func() { os.Args = keytext.HideArguments(os.Args) })
+	settings.NoteRepeatedFlags(cmd.Flags(), os.Args[1:])
 	if err := cmd.Execute(); err != nil {
 		if _, logged := errors.AsType[LoggedError](err); !logged {
 			fmt.Fprintf(os.Stderr, "%s: %s\n", cmd.Name(), keytext.HidePasswords(err.Error()))

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -28,7 +29,10 @@ type Entry struct {
 
 // Read reads a file in YAML. Values are as they were written.
 func Read(path string) ([]Entry, error) {
-	entries, err := read(path, func(*yaml.Node) {})
+	entries, ignored, err := read(path, func(*yaml.Node) []string { return nil })
+	if len(ignored) > 0 {
+		return nil, fmt.Errorf("%s: %s", path, ignored[0])
+	}
 	if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Nested }); i >= 0 {
 		return nil, fmt.Errorf("%s: line %d: %s: list items must be plain values, written as on the command line", path, entries[i].Line, entries[i].Key)
 	}
@@ -37,35 +41,45 @@ func Read(path string) ([]Entry, error) {
 
 // ReadLenient is like Read, but accepts what etcd's decoder accepts: the last of repeated keys
 // counts, and a list may hold more than plain values.
-func ReadLenient(path string) ([]Entry, error) { return read(path, dropRepeatedKeys) }
-
-func read(path string, prepare func(*yaml.Node)) ([]Entry, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal(text, &doc); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	if len(doc.Content) == 0 {
-		return nil, nil
-	}
-	prepare(&doc)
-	// Decoding finds the errors that parsing does not, such as repeated keys and cyclic aliases.
-	if err := doc.Decode(&map[string]any{}); err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
-	}
-	return flatten(nil, "", doc.Content[0]), nil
+func ReadLenient(path string) ([]Entry, error) {
+	entries, _, err := ReadWithWarnings(path)
+	return entries, err
 }
 
-// dropRepeatedKeys keeps only the last occurrence of each key in every mapping.
-func dropRepeatedKeys(node *yaml.Node) {
+// ReadWithWarnings is like ReadLenient, and also returns a warning for each part of the file that it has skipped.
+func ReadWithWarnings(path string) ([]Entry, []string, error) { return read(path, dropRepeatedKeys) }
+
+// read returns the entries of a file's first document, and warnings about the rest. prepare may remove keys.
+func read(path string, prepare func(*yaml.Node) (warnings []string)) ([]Entry, []string, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	var doc, second yaml.Node
+	if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
+		return nil, nil, nil
+	} else if err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
+	}
+	warnings := prepare(&doc)
+	if err := decoder.Decode(&second); !errors.Is(err, io.EOF) && (err != nil || second.Content[0].Tag != "!!null") {
+		warnings = append(warnings, `only the first YAML document is read; remove the "---" that ends it`)
+	}
+	// Decoding finds the errors that parsing does not, such as repeated keys and cyclic aliases.
+	if err := doc.Decode(&map[string]any{}); err != nil {
+		return nil, nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return flatten(nil, "", doc.Content[0]), warnings, nil
+}
+
+// dropRepeatedKeys keeps only the last occurrence of each key in every mapping, and returns a warning for each other.
+func dropRepeatedKeys(node *yaml.Node) (warnings []string) {
 	for _, child := range node.Content {
-		dropRepeatedKeys(child)
+		warnings = append(warnings, dropRepeatedKeys(child)...)
 	}
 	if node.Kind != yaml.MappingNode {
-		return
+		return warnings
 	}
 	last := make(map[string]*yaml.Node)
 	for pair := range slices.Chunk(node.Content, 2) {
@@ -73,11 +87,14 @@ func dropRepeatedKeys(node *yaml.Node) {
 	}
 	var kept []*yaml.Node
 	for pair := range slices.Chunk(node.Content, 2) {
-		if last[pair[0].Value] == pair[0] {
+		if key := pair[0]; last[key.Value] == key {
 			kept = append(kept, pair...)
+		} else {
+			warnings = append(warnings, fmt.Sprintf("key %s in line %d is ignored, because line %d repeats it", key.Value, key.Line, last[key.Value].Line))
 		}
 	}
 	node.Content = kept
+	return warnings
 }
 
 func resolveAlias(node *yaml.Node) *yaml.Node {
@@ -127,8 +144,11 @@ func flatten(all []Entry, key string, node *yaml.Node) []Entry {
 	}
 }
 
-// Set gives a flag the values of an entry.
+// Set gives a flag the values of an entry. It refuses several values for a flag that would keep only the last.
 func Set(fs *pflag.FlagSet, flag string, values []string) error {
+	if len(values) > 1 && !isList(fs.Lookup(flag)) {
+		return fmt.Errorf("--%s takes one value, not a list", flag)
+	}
 	if list, ok := fs.Lookup(flag).Value.(pflag.SliceValue); ok && len(values) == 0 {
 		fs.Lookup(flag).Changed = true
 		return list.Replace(nil)

@@ -89,7 +89,7 @@ func TestEveryMistakeIsNamedWithItsLine(t *testing.T) {
 			t.Errorf("%q is not named in:\n%v", want, err)
 		}
 	}
-	for _, file := range []string{"limit: 1\nlimit: 2\n", "- a\n", "seed: [{a: b}]\n", "limit: x\n"} {
+	for _, file := range []string{"limit: 1\nlimit: 2\n", "- a\n", "seed: [{a: b}]\n", "limit: x\n", "limit: [1, 2]\n", "limit: 1\n---\nseed: a\n"} {
 		f := newFlags()
 		if _, err := f.load(t, file); err == nil {
 			t.Errorf("%q is accepted", file)

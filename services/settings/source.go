@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -27,6 +29,8 @@ type Source struct {
 	file    string
 	print   bool
 	from    Origins
+	// warnings names the input that Load has not used.
+	warnings []string
 }
 
 // New adds --config-file and --print-config to the flags of a command, one of
@@ -39,7 +43,8 @@ func New(command string, fs *pflag.FlagSet) *Source {
 }
 
 // Load sets the flags that are not on the command line, runs the checks, and reports every violation with the origin
-// of its value. With --print-config it writes the configuration to out, and done is true.
+// of its value. With --print-config it writes the configuration to out, followed by the warnings as comments, and done
+// is true. Otherwise the caller must call LogWarnings.
 func (s *Source) Load(out io.Writer, checks ...func() error) (done bool, err error) {
 	err = s.from.SetFromVariables(s.fs, "QUARTET_"+s.command+"_", Variables(os.Environ(), "QUARTET_"))
 	if s.file != "" {
@@ -48,10 +53,32 @@ func (s *Source) Load(out io.Writer, checks ...func() error) (done bool, err err
 	for _, check := range checks {
 		err = errors.Join(err, s.from.Explain(check()))
 	}
+	s.warnings = slices.Concat(s.warnings, s.ignoredVariables(), IgnoredFlags(s.fs))
 	if s.print {
 		err = errors.Join(err, s.write(out))
+		for _, warning := range s.warnings {
+			fmt.Fprintln(out, "# warning:", warning)
+		}
 	}
 	return s.print, err
+}
+
+// LogWarnings logs the variables, flags and keys that have no effect on the command.
+func (s *Source) LogWarnings(log *slog.Logger) {
+	for _, warning := range s.warnings {
+		log.Warn(warning)
+	}
+}
+
+// ignoredVariables returns the warnings about the environment. Separate daemons often share one environment, so they
+// skip each other's variables. "up" without --split has no separate daemons that could read those.
+func (s *Source) ignoredVariables() []string {
+	prefix := VariableName("QUARTET_"+s.command, "_")
+	env := Variables(os.Environ(), "")
+	if split := s.fs.Lookup("split"); split == nil || split.Value.String() == "true" {
+		maps.DeleteFunc(env, func(name, _ string) bool { return serverPrefix.MatchString(name) && !strings.HasPrefix(name, prefix) })
+	}
+	return IgnoredVariables(env, VariableNames(s.fs, prefix))
 }
 
 // write writes the configuration in the form of a file.
@@ -74,7 +101,10 @@ func (s *Source) origin(flag string) string {
 }
 
 func (s *Source) fromFile() error {
-	entries, err := s.entries()
+	entries, others, err := s.entries()
+	if s.command == "up" && len(others) > 0 {
+		s.warnings = append(s.warnings, fmt.Sprintf("%s: these keys are ignored, because they are for separate daemons: %s", s.file, strings.Join(others, ", ")))
+	}
 	if err != nil {
 		return fmt.Errorf("--%s: %w", fileFlag, err)
 	}
@@ -96,9 +126,8 @@ func (s *Source) fromFile() error {
 	return errors.Join(all...)
 }
 
-// entries are those of the file that are for this command, the stronger ones
-// first.
-func (s *Source) entries() ([]Entry, error) {
+// entries returns the file's entries for this command, in order of precedence, and the keys of other commands' sections.
+func (s *Source) entries() (entries []Entry, others []string, err error) {
 	all, err := Read(s.file)
 	var own, shared []Entry
 	for _, e := range slices.Backward(all) {
@@ -110,9 +139,11 @@ func (s *Source) entries() ([]Entry, error) {
 		case !under && slices.Contains(Commands, section): // an empty section
 		case !under || !slices.Contains(Commands, section):
 			shared = append(shared, e)
+		default:
+			others = append(others, e.Key)
 		}
 	}
-	return append(own, shared...), err
+	return append(own, shared...), others, err
 }
 
 // Again returns what reads the value of one flag from the file anew, or nil if
@@ -122,7 +153,7 @@ func (s *Source) Again(flag string) func() (string, error) {
 		return nil
 	}
 	return func() (string, error) {
-		entries, err := s.entries()
+		entries, _, err := s.entries()
 		if i := slices.IndexFunc(entries, func(e Entry) bool { return e.Key == flag }); i >= 0 && err == nil {
 			return strings.Join(entries[i].Values, ","), nil
 		}

@@ -31,14 +31,35 @@ func VariableName(prefix, flag string) string {
 	return strings.ToUpper(prefix + strings.ReplaceAll(flag, "-", "_"))
 }
 
+// initialKeysVariable is the name under which Compose takes --initial-keys. Each command with that flag accepts it too.
+const initialKeysVariable = "QUARTET_INITIAL_KEYS"
+
+// VariableNames returns the variables that a server with these flags reads.
+func VariableNames(fs *pflag.FlagSet, prefix string) (names []string) {
+	fs.VisitAll(func(f *pflag.Flag) {
+		names = append(names, VariableName(prefix, f.Name))
+		switch f.Name {
+		case "initial-keys":
+			names = append(names, initialKeysVariable)
+		case "root-password-file":
+			names = append(names, VariableName(prefix, "root-password"))
+		}
+	})
+	return names
+}
+
 // Origins maps the name of a flag to the variable or the line of a file that has set it.
 type Origins map[string]string
 
-// SetFromVariables sets each flag that has not been set from its variable in env. It reports all invalid values.
+// SetFromVariables sets each flag that has not been set from its variable in env, and reports all invalid values.
+// QUARTET_INITIAL_KEYS stands in for a missing variable of --initial-keys.
 func (o Origins) SetFromVariables(fs *pflag.FlagSet, prefix string, env map[string]string) error {
 	var all []error
 	fs.VisitAll(func(f *pflag.Flag) {
 		name := VariableName(prefix, f.Name)
+		if f.Name == "initial-keys" && env[name] == "" {
+			name = initialKeysVariable
+		}
 		v, ok := env[name]
 		if !ok || f.Changed {
 			return

@@ -1,0 +1,104 @@
+package settings
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/pflag"
+)
+
+var (
+	// foreignVariable matches the variables that are no setting of a server, but are often in its environment: those
+	// that Kubernetes injects for a service, those of the client commands, and those of Quartet's tests.
+	foreignVariable = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)\w*)?)$|` +
+		`^QUARTET_(ENDPOINTS|CACERT|CERT|KEY|USER|TESTS|BINARY|PLANTED)$`)
+	// serverPrefix matches the beginning of a variable that is meant for one of the servers.
+	serverPrefix = regexp.MustCompile(`^QUARTET_(MEMBER|` + strings.ToUpper(strings.Join(Commands, "|")) + `)_`)
+)
+
+// IgnoredVariables returns a warning for each variable of env that begins with QUARTET_ or ETCD_, and is not among those
+// that a server reads. A warning shows no value, because any value may be a password.
+func IgnoredVariables(env map[string]string, read []string) (warnings []string) {
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		setting := settingOf(name)
+		if setting == "" || slices.Contains(read, name) || foreignVariable.MatchString(name) {
+			continue
+		}
+		warning := fmt.Sprintf("environment variable %s is ignored, because this command does not read it", name)
+		i := slices.IndexFunc(read, func(variable string) bool { return settingOf(variable) == setting })
+		if i >= 0 {
+			warning += "; use " + read[i]
+		}
+		warnings = append(warnings, warning)
+	}
+	return warnings
+}
+
+// settingOf returns the name of a variable in capitals and without its prefix, or "" for another program's variable.
+func settingOf(variable string) string {
+	variable = strings.ToUpper(variable)
+	for _, prefix := range []string{serverPrefix.FindString(variable), "QUARTET_", "ETCD_"} {
+		if prefix != "" && strings.HasPrefix(variable, prefix) {
+			return variable[len(prefix):]
+		}
+	}
+	return ""
+}
+
+// prerequisites maps a flag to the flag without which it has no effect, in each command that has both.
+var prerequisites = map[string]string{
+	"auto-promote":                      "learner",
+	"discovery-srv-name":                "discovery-srv",
+	"distributed-tracing-address":       "enable-distributed-tracing",
+	"distributed-tracing-instance-id":   "enable-distributed-tracing",
+	"distributed-tracing-sampling-rate": "enable-distributed-tracing",
+	"distributed-tracing-service-name":  "enable-distributed-tracing",
+	"insecure-discovery":                "discovery-srv",
+	"log-rotation-config-json":          "enable-log-rotation",
+	"pause":                             "success-file",
+	"restore-identity-file":             "restore-from",
+	"tls":                               "split",
+	"trace-samples":                     "trace-addr",
+}
+
+// repeatedAnnotation marks a flag that has lost a value to a later one on the command line.
+const repeatedAnnotation = "repeated"
+
+// NoteRepeatedFlags marks, for IgnoredFlags, each flag that takes one value and has different values in args. It sets
+// no flag.
+func NoteRepeatedFlags(fs *pflag.FlagSet, args []string) {
+	first := map[string]string{}
+	_ = fs.ParseAll(args, func(f *pflag.Flag, value string) error { // the command itself reports a bad command line
+		// A later --engine overrides an earlier one by design.
+		if earlier := first[f.Name]; earlier != "" && earlier != value && !isList(f) && f.Name != "engine" {
+			return fs.SetAnnotation(f.Name, repeatedAnnotation, []string{})
+		}
+		first[f.Name] = value
+		return nil
+	})
+}
+
+// isList reports whether each value of a flag adds to the earlier ones.
+func isList(f *pflag.Flag) bool {
+	_, ok := f.Value.(interface{ GetSlice() []string })
+	return ok
+}
+
+// IgnoredFlags returns a warning for each flag that has lost a value, or lacks its prerequisite. Call it after all
+// sources have been read. A warning shows no value.
+func IgnoredFlags(fs *pflag.FlagSet) (warnings []string) {
+	isDefault := func(f *pflag.Flag) bool { return f.Value.String() == f.DefValue }
+	fs.VisitAll(func(f *pflag.Flag) {
+		if _, repeated := f.Annotations[repeatedAnnotation]; repeated {
+			warnings = append(warnings, fmt.Sprintf("--%s is given more than once; all values but the last are ignored", f.Name))
+		}
+		needed := fs.Lookup(prerequisites[f.Name])
+		if needed != nil && isDefault(needed) && !isDefault(f) {
+			warnings = append(warnings, fmt.Sprintf("--%s is ignored without --%s", f.Name, needed.Name))
+		}
+	})
+	return warnings
+}
