@@ -9,7 +9,6 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -196,7 +195,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 }
 
 // meet compares the log with the first message of the local store. If the store shows that the log has
-// lost entries, meet records that permanently and stops the instance. Otherwise the instance may connect. A store
+// lost entries, meet stops the instance permanently. Otherwise the instance may connect. A store
 // that has followed an abandoned log is rejected, because a rollback can repeat both the index and the term of an entry.
 func (in *instance) meet(start *consensuspb.DeliverStart) error {
 	id, store := in.storage.ID, logid.FromProto(start.After)
@@ -219,19 +218,22 @@ func (in *instance) meet(start *consensuspb.DeliverStart) error {
 		return in.marker.CheckStore(logid.ID{}, true)
 	}
 	err := in.checkMarker(start)
-	if err == nil && in.lacks(start.Receipt) {
-		err = in.marker.MarkLost()
+	if errors.Is(err, errs.ErrLogLost) || err == nil && in.lacks(start.Receipt) {
+		in.stopLost(uint64(store.Index))
+		return errs.ErrLogLost
 	}
-	if errors.Is(err, errs.ErrLogLost) {
-		in.lost.Do(func() {
-			in.log.Error("the Raft log was lost or rolled back, because the local store has received entries that it lacks; this member stops using the log",
-				"index", uint64(store.Index), "term", uint64(store.Term))
-			in.node.Expelled(err)
-		})
-	} else {
-		in.connect()
-	}
+	in.connect()
 	return err
+}
+
+// stopLost stops the instance, because the local store has received an entry that the log lacks.
+func (in *instance) stopLost(index uint64) {
+	in.lost.Do(func() {
+		in.log.Error("the Raft log was lost or rolled back, because the local store has received entries that it lacks; this member stops using the log",
+			"index", index)
+		in.recordLoss()
+		in.node.Expelled(errs.ErrLogLost)
+	})
 }
 
 // checkMarker applies Marker.CheckStore. A store whose --member-consensus was corrected has its data from another member.
@@ -260,24 +262,17 @@ func (in *instance) lacks(r *consensuspb.Receipt) bool {
 		r.Index > max(in.openedLast, in.hub.Sent())
 }
 
-// run runs the Raft node until ctx ends or the node fails, and closes the log. With SelfHeal, an existing
-// log takes part in no election until the local store has had listenTime to reveal a rollback.
+// run runs the Raft node until ctx ends or the node fails, and closes the log. The node exchanges no message with its
+// peers until awaitStore has returned.
 //
 // If the log has lost entries, run records that in the directory. The peers that have revealed the loss may be down
 // at the next start, or may have restarted and forgotten it.
 func (in *instance) run(ctx context.Context) error {
-	if !in.cfg.SelfHeal || in.openedLast == 0 {
-		in.connect()
-	}
-	defer time.AfterFunc(listenTime, in.connect).Stop()
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	var g errgroup.Group
 	g.Go(func() error {
-		select {
-		case <-in.connected:
-		case <-running.Done():
-		}
+		in.awaitStore(running)
 		return in.transport.Run(running)
 	})
 	g.Go(func() error { in.watchDirectory(running); return nil })

@@ -124,6 +124,7 @@ func (s *Stored) Unreachable() diagnosis.List { return s.reach.Findings() }
 // begin starts the first instance unless the store is fenced or must swap its engine. The data directory must be locked.
 func (s *Stored) begin() error {
 	s.loadRepairs()
+	s.lastReceipt.Store(s.dir.Receipt())
 	note, err := s.dir.Fenced()
 	if err != nil {
 		return err
@@ -277,6 +278,7 @@ func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 			func(ctx context.Context) error { return s.clearAlarms(ctx, in) },
 			func(ctx context.Context) error { return s.recordRemoval(ctx, in) },
 		})
+		s.lastReceipt.Store(in.pipeline.Receipt())
 		if errors.Is(err, dirlayout.ErrReplaced) {
 			return nil, err
 		}

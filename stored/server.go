@@ -337,6 +337,7 @@ func (s *Stored) Register(r grpc.ServiceRegistrar) {
 	storepb.RegisterHandoverServer(r, s.handovers)
 	storepb.RegisterUsageServer(r, usageServer{stored: s, turn: make(chan struct{}, 1)})
 	storepb.RegisterLeaseFeedServer(r, leaseFeedServer{stored: s})
+	storepb.RegisterReceiptsServer(r, receiptServer{stored: s})
 }
 
 // describeRepairs adds the present and the past repairs to a status.

@@ -24,7 +24,7 @@
 //   - It repairs corrupt segments from its own files and the Raft log.
 //   - It copies the state of another member.
 //
-// Without an instance the store serves only GetStatus. It never discards data that the Raft log
+// Without an instance the store serves only GetStatus and its receipt. It never discards data that the Raft log
 // contradicts.
 //
 // # Goroutines
@@ -47,6 +47,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
@@ -118,6 +119,8 @@ type Stored struct {
 	fenced  atomic.Pointer[fence]
 	waiting atomic.Pointer[string] // why the recovery cannot continue
 	blocked atomic.Bool            // the wait is longer than usual, or needs an operator
+
+	lastReceipt atomic.Pointer[consensuspb.Receipt] // the receipt while current is nil
 
 	transfer atomic.Pointer[string] // the progress of the state transfer
 	turnEnds atomic.Pointer[time.Duration]

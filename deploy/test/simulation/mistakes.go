@@ -25,7 +25,7 @@ const mistakeLasts = 15 * time.Second
 func (o *operator) mistakes() []func() {
 	return []func(){
 		o.joinRestored, o.restoreOne, o.swapStores, o.miswireStore, o.startCopy, o.outgrowLogDisks, o.outliveLineage,
-		o.restartExposed, o.closePeerPort,
+		o.restartExposed, o.closePeerPort, o.restartWithoutStore,
 	}
 }
 

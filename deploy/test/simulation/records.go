@@ -36,6 +36,8 @@ func (m *machine) examine(r slog.Record) {
 				leader.led.Store(valueOf(r, "term").Uint64())
 			}
 		}
+	case "the store has not responded; this member now votes without it":
+		w.journal.count("a member votes without its store")
 	case "store opened":
 		m.storesOpened.Add(1)
 	case "log recovered":

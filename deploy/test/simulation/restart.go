@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 )
@@ -63,6 +64,43 @@ func (o *operator) restartExposed() {
 		right.discard()
 		releaseBehind()
 	}
+	o.deadline = time.Now().Add(faultsLast + serviceWithin)
+	o.waitIntact()
+}
+
+// restartWithoutStore restarts a separate consensusd while its store is down. The member must not reach its peers, because
+// only the store could show that its log was rolled back. If the store stays down, the member must take part in the end.
+func (o *operator) restartWithoutStore() {
+	const storeWaitMax = 30 * time.Second // that of consensusd
+	if !o.settings.Split {
+		return
+	}
+	members := o.soundMembers()
+	if members == nil {
+		return
+	}
+	m := members[0]
+	o.begin(m, "a consensusd restarts while its store is down")
+	release := m.holders("store").holdDown()
+	m.kill()
+	hasLeader := func(ctx context.Context) error {
+		st, err := o.status(ctx, m)
+		if err == nil && st.Leader == 0 {
+			return errors.New("the member knows no leader")
+		}
+		return err
+	}
+	time.Sleep(pick(o.r, o.gap(), storeWaitMax-2*callWithin))
+	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
+	defer cancel()
+	if hasLeader(ctx) == nil && !m.explains(brokenLog|failedChange) {
+		o.fail("%s has a leader, although its store has been down since its start", m)
+	}
+	if o.r.IntN(2) == 0 {
+		o.deadline = time.Now().Add(faultsLast + serviceWithin)
+		o.until("a leader at a member whose store stays down", hasLeader)
+	}
+	release()
 	o.deadline = time.Now().Add(faultsLast + serviceWithin)
 	o.waitIntact()
 }

@@ -55,6 +55,7 @@ var callers = map[string][]string{
 	"quartet.store.v1.Store/Hash":              {RoleGatewayd, RoleStored},
 	"quartet.store.v1.Store/Export":            {RoleStored},
 	"quartet.store.v1.LeaseFeed":               {RoleLeased},
+	"quartet.store.v1.Receipts":                {RoleConsensusd},
 	"quartet.lease.v1.Lessor":                  {RoleGatewayd, RoleLeased},
 	"quartet.lease.v1.Statuses":                {RoleLeased},
 	"grpc.health.v1.Health":                    {RoleGatewayd, RoleLeased, RoleStored, RoleConsensusd},

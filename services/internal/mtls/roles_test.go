@@ -29,7 +29,7 @@ import (
 func TestEachRoleMayCallOnlyItsMethods(t *testing.T) {
 	// The name of a service stands for its methods without their own rule.
 	for role, permitted := range map[string]string{
-		RoleConsensusd: "Health Peer Consensus Consensus/Propose Consensus/ReadIndex Recovery Recovery/Inquire Store/GetStatus",
+		RoleConsensusd: "Health Peer Consensus Consensus/Propose Consensus/ReadIndex Recovery Recovery/Inquire Store/GetStatus Receipts",
 		RoleStored:     "Health Consensus Consensus/Deliver ReadIndexes Store/Outcomes Store/Observe Store/GetStatus Store/Hash Store/Export",
 		RoleLeased: `Health Consensus Consensus/Propose Consensus/ReadIndex ReadIndexes Store/Outcomes Store/Observe Store/GetStatus
 			Store/Leases LeaseFeed Lessor Statuses`,
