@@ -24,7 +24,7 @@ func (m *member) wipe(keep func(name string) bool) {
 	}
 	for _, f := range files {
 		if !keep(f.Name()) {
-			if err := os.Remove(filepath.Join(m.cfg.DataDir, f.Name())); err != nil {
+			if err := os.RemoveAll(filepath.Join(m.cfg.DataDir, f.Name())); err != nil {
 				m.cluster.t.Fatal(err)
 			}
 		}

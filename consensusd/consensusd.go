@@ -8,11 +8,13 @@
 //	server_members.go    the Members service: membership changes and leadership transfer
 //	register.go          the routing of calls to the open log, and the Recovery service
 //	instance.go          an open log with its Raft node
+//	store_wait.go        the wait for the local store before the first vote
 //	recovery.go          what a member with SelfHeal does without a usable log
 //	dispute.go           what a member does about a peer whose log differs from its own
 //	watch.go             the checks of the data directory and the member list while a log is open
 //	rejoin.go            the token that lets a removed member join again
 //	tools.go             offline tools: ForceNewCluster, RepairLog, InspectLog
+//	store_fit.go         how these tools compare a log with its store
 //	seed.go              CreateLog: the first log of a cluster that continues from existing data
 //	internal/bootstrap   first start, join, and detection of a lost log
 //	internal/heal        the decisions of a member without a usable log, and about a log that must be given up

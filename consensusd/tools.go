@@ -7,9 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"time"
 
-	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
@@ -19,7 +17,6 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/consensus"
-	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/progress"
 )
@@ -45,8 +42,8 @@ func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) 
 }
 
 // ForceNewClusterWithStore is like ForceNewCluster, and also takes the position of the member's store, or nil if that
-// is unknown. It refuses a log that has lost entries, a store of another history, and a store from which the log cannot
-// continue. If the store is ahead of the log, the new cluster continues from the store.
+// is unknown. It refuses a log that has lost entries, a store of another history or with other committed entries, and a
+// store from which the log cannot continue. If the store is ahead of the log, the new cluster continues from the store.
 func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger) (r Recovered, err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
@@ -66,11 +63,12 @@ func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, l
 	}
 	d := &node.DiskStorage{Log: l, ID: id}
 	alone, meta, err := node.Alone(d, id)
+	var f fit
 	if err == nil {
-		err = checkComplete(d, store)
+		f, err = checkComplete(d, store)
 	}
-	if at := logid.FromProto(store.GetAfter()); err == nil && uint64(at.Epoch) == id.Epoch && uint64(at.Index) > meta.Applied {
-		meta.Applied, err = restart(l, at, false)
+	if err == nil && f == storeAhead {
+		meta.Applied, err = restart(l, store, true, false)
 	} else if err == nil {
 		err = l.SetMeta(node.EncodeMeta(alone, meta))
 	}
@@ -81,109 +79,128 @@ func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, l
 }
 
 // checkComplete returns an error unless the store belongs to the log, and the two hold the cluster's state.
-func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) error {
+// A nil store counts as one that the log continues.
+func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) (f fit, err error) {
 	meta, err := d.Meta()
-	if err != nil {
-		return err
+	if err == nil && store != nil {
+		f, err = compareStore(d, store)
 	}
-	st, id, at := meta.State.Status(), d.ID, logid.FromProto(store.GetAfter())
+	if err != nil {
+		return f, err
+	}
+	st := meta.State.Status()
 	st.First, _ = d.FirstIndex() // neither call can fail
 	st.Last, _ = d.LastIndex()
-	sameEpoch := uint64(at.Epoch) == id.Epoch
 	switch {
-	case store.GetClusterId() != 0 && store.ClusterId != id.Cluster, uint64(at.Epoch) > id.Epoch, id.Rejects(store),
-		sameEpoch && (logid.History{ID: store.GetHistory()}).Differs(logid.HistoryOf(st)):
-		return errors.New("the member's store has a different history than its log; check the store's directory")
-	case sameEpoch && uint64(at.Index) > st.Last:
-		return nil
+	case f == otherHistory:
+		return f, errOtherHistory
+	case f == conflict:
+		return f, bootstrap.ErrForceLost
+	case f == gap, f == logContinues && !consensus.Complete(st):
+		return f, ErrIncomplete
 	}
-	lacksOrigin := at.IsZero() && uint64(at.Epoch) < id.Origin && id.Origin > 1
-	if st.StoreMissing = store != nil && (uint64(at.Index)+1 < st.First || lacksOrigin); !consensus.Complete(st) {
-		return ErrIncomplete
-	}
-	return nil
+	return f, nil
 }
 
-// Repaired is what RepairLog has kept, and where the old log is.
+// Repaired describes the result of RepairLog.
 type Repaired struct {
-	Damage error  // nil: the log was whole, and is as it was
-	Last   uint64 // index up to which everything is kept
-	Aside  string
+	// Damage is the reason for the repair. If it is nil, the log is intact and nothing was changed.
+	Damage error
+	// Last is the index of the last entry that is kept.
+	Last uint64
+	// Aside is the directory that holds the old log.
+	Aside string
+	// StoreOnly is true if the log did not continue the store, so that none of the log's entries are kept.
+	StoreOnly bool
 }
 
-// RepairLog turns a member whose log is corrupt, rolled back or lost into a single-member cluster. store
-// is the position of the member's store, or the zero ID if there is none.
-//
-// The intact part of a corrupt log is kept. If the store is further, or the log is not the one that the
-// store has followed, the new log begins after the store's position. Acknowledged entries that are in
-// neither are lost. As with ForceNewCluster, a later epoch begins and the other members are removed.
-//
-// If dataDir is a symbolic link, the link stays and the repaired log replaces its target.
+// RepairLog is like RepairLogWithStore for a caller that knows only the index and the term of the store's position.
+// store is the zero ID if there is no store.
 func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress.Func) (r Repaired, err error) {
-	dataDir, err = filepath.EvalSymlinks(dataDir)
-	if err != nil {
+	if store.IsZero() {
+		return RepairLogWithStore(dataDir, nil, log, report)
+	}
+	return RepairLogWithStore(dataDir, &consensuspb.DeliverStart{After: store.Proto()}, log, report)
+}
+
+// RepairLogWithStore turns a member whose log is corrupt, rolled back or lost into a single-member cluster. store
+// is the position of the member's store, or nil if there is none.
+//
+// If the intact part of the log continues the store, that part is kept. Otherwise the new log begins after the
+// store's position. As with ForceNewCluster, a later epoch begins and the other members are removed. The old log is
+// kept in a subdirectory of dataDir. An interrupted call can be repeated.
+func RepairLogWithStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, report progress.Func) (r Repaired, err error) {
+	o := raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)}
+	repaired := o
+	repaired.Dir = filepath.Join(dataDir, bootstrap.RepairDir)
+	_, err = bootstrap.FinishRepair(o)
+	if err = errors.Join(err, os.RemoveAll(repaired.Dir)); err != nil {
 		return r, err
 	}
-	o, whole := raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)}, dataDir+".repaired"
-	if err := os.RemoveAll(whole); err != nil { // of a repair that was ended
-		return r, err
-	}
+	defer func() { err = errors.Join(err, os.RemoveAll(repaired.Dir)) }()
 	marker, err := bootstrap.DirAt(dataDir).ReadMarker()
 	if err != nil {
 		return r, err
 	}
-	lost := marker.CheckLog(true)
-	if lost != nil && store.Index == 0 {
-		return r, errors.Join(lost, errors.New("there is no store to recover from: specify the member's data directory, which holds both the log and the store"))
-	}
-	if r.Damage, err = raftlog.Salvage(o, whole); r.Damage == nil {
-		r.Damage = lost
-	}
-	if err != nil {
-		return r, errors.Join(err, os.RemoveAll(whole))
-	}
-	o.Dir = whole
-	l, err := raftlog.Open(o)
+	damage, err := raftlog.Salvage(o, repaired.Dir)
 	if err != nil {
 		return r, err
 	}
-	if r.Damage == nil {
-		lost = checkRollback(l, store)
-		if r.Damage = lost; lost == nil {
-			return r, errors.Join(l.Close(), os.RemoveAll(whole))
-		}
-	}
-	r.Last, err = restart(l, store, lost != nil)
-	if err = errors.Join(err, l.Close()); err != nil {
+	l, err := raftlog.Open(repaired)
+	if err != nil {
 		return r, err
 	}
-	r.Aside = dataDir + time.Now().Format(".damaged-20060102-150405.000")
-	return r, errors.Join(os.Rename(dataDir, r.Aside), durable.Rename(whole, dataDir))
+	r, err = repair(l, marker, damage, store)
+	if err = errors.Join(err, l.Close()); err != nil || r.Damage == nil {
+		return r, err
+	}
+	r.Aside, err = bootstrap.InstallRepaired(o)
+	return r, err
 }
 
-// checkRollback returns an error if the position of the member's store proves that an intact log has
-// lost entries. A store can be ahead of its log only if the cluster has other members.
-func checkRollback(l *raftlog.Log, store logid.ID) error {
+// repair turns l into the log of a single-member cluster, unless the old log is intact. l is a copy of the old log up to
+// damage, which is nil if that log is not corrupt.
+func repair(l *raftlog.Log, marker *bootstrap.Marker, damage error, store *consensuspb.DeliverStart) (r Repaired, err error) {
 	id, meta, err := node.DecodeMeta(l.Meta())
-	if err != nil || uint64(store.Epoch) != id.Epoch {
-		return err
-	}
-	hs, _, err := l.InitialState()
 	if err != nil {
-		return err
+		return r, err
 	}
-	index, alone := uint64(store.Index), len(meta.State.Members) == 1
-	term, err := l.Term(index)
-	if errors.Is(err, raft.ErrUnavailable) && alone || err == nil && term != uint64(store.Term) && (alone || index <= hs.GetCommit()) {
-		return fmt.Errorf("the log was rolled back: it lacks the entry %s, which the store has applied", store)
+	f := logContinues
+	if store != nil {
+		f, err = compareStore(&node.DiskStorage{Log: l, ID: id}, store)
 	}
-	return nil
+	lost, at := marker.CheckLog(true) != nil, logid.FromProto(store.GetAfter())
+	// A log that was created after a loss has another history than the store.
+	replaced := lost && !at.IsZero() && (store.ClusterId == 0 || store.ClusterId == id.Cluster)
+	switch {
+	case err != nil:
+		return r, err
+	case lost && store.GetAfter() == nil:
+		return r, errors.New("the log has lost entries, and there is no store to recover from; check the store's directory")
+	case f == otherHistory && !replaced:
+		return r, errOtherHistory
+	case f == gap && (lost || damage != nil):
+		return r, errors.New("nothing was changed, because the store lacks entries that the log no longer has. Check the store's directory, " +
+			"repair another member, or restore a backup. quartet store snapshot --accept-loss saves the store without the log's writes")
+	case damage != nil:
+		r.Damage = damage
+	case lost:
+		r.Damage = errors.New("an earlier start found that the log had lost entries")
+	case f == conflict, f == storeAhead && len(meta.State.Members) == 1: // only a peer can take a store ahead
+		r.Damage = fmt.Errorf("the log was rolled back: it lacks the entry %s, which the store has applied", at)
+	default:
+		return r, nil
+	}
+	r.StoreOnly = f != logContinues
+	r.Last, err = restart(l, store, r.StoreOnly, r.StoreOnly && (lost || damage == nil))
+	return r, err
 }
 
-// restart turns a truncated log into that of a single-member cluster. The log continues after its end or after the store's
-// position, whichever is later. foreign is true if the store has followed another log. Only the membership is then kept, and
-// the log's origin becomes unknown.
-func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err error) {
+// restart turns a log into that of a single-member cluster, and returns its last index. With fromStore, only the
+// membership is kept, and the log continues after the store's position. foreign is true if the store may have followed
+// another log. The log's origin then becomes unknown.
+func restart(l *raftlog.Log, position *consensuspb.DeliverStart, fromStore, foreign bool) (last uint64, err error) {
+	store := logid.FromProto(position.GetAfter())
 	id, meta, err := node.DecodeMeta(l.Meta())
 	if err != nil {
 		return 0, err
@@ -210,8 +227,9 @@ func restart(l *raftlog.Log, store logid.ID, foreign bool) (last uint64, err err
 		alone.Origin = 0
 		alone.Seed = 0
 	}
-	if uint64(store.Index) > last || foreign {
+	if fromStore {
 		last = uint64(store.Index)
+		meta.Lineage = logid.LineageFromProto(position.Lineage)
 		meta.State.Index = min(meta.State.Index, last)
 		hs, _, err := l.InitialState()
 		if err != nil {
@@ -292,6 +310,30 @@ func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info Lo
 		return nil
 	})
 	return info, err
+}
+
+// ReadLogAfterStore calls each with the payload of every entry that the member's store has yet to apply. The member
+// must be stopped. The error wraps ErrIncomplete if the log no longer has all these entries.
+func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, each func(payload []byte) error) (err error) {
+	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, l.Close()) }()
+	id, _, err := node.DecodeMeta(l.Meta())
+	if err != nil {
+		return err
+	}
+	f, err := compareStore(&node.DiskStorage{Log: l, ID: id}, store)
+	switch {
+	case err != nil:
+		return err
+	case f == gap:
+		return ErrIncomplete
+	case f != logContinues:
+		return errors.New("the log does not continue the store")
+	}
+	return eachPayload(l, store.GetAfter().GetIndex(), each)
 }
 
 // ReadLog calls each with the payload of every retained entry after an index. The member must be stopped.

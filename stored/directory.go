@@ -63,6 +63,23 @@ func (s *Stored) watchDirectory(ctx context.Context) error {
 	return errRemoved
 }
 
+// markRunning records that an instance may apply entries beyond its last checkpoint (see Killed). The caller calls
+// markStopped after a clean stop. The record of an earlier kill stays until the store has caught up with the log.
+func (s *Stored) markRunning(in *instance) (markStopped func()) {
+	set := func(running bool) {
+		if err := s.dir.SetRunning(running); err != nil {
+			s.log.Warn("recording whether the store runs failed; give quartet store snapshot the Raft log", "err", err)
+		}
+	}
+	killed := s.dir.Running()
+	set(true)
+	return func() {
+		if !killed || in.pipeline.CaughtUp() && !in.state.View().Unconfirmed {
+			set(false)
+		}
+	}
+}
+
 // loadRepairs reads the repairs of earlier processes, and the stores that they kept.
 func (s *Stored) loadRepairs() {
 	repairs, err := s.dir.Repairs()

@@ -273,11 +273,15 @@ func (s *Stored) close() {
 func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 	in, err := s.current.Load(), s.broken
 	if in != nil {
+		markStopped := s.markRunning(in)
 		err = in.run(ctx, daemon.Stage{
 			s.watchDirectory,
 			func(ctx context.Context) error { return s.clearAlarms(ctx, in) },
 			func(ctx context.Context) error { return s.recordRemoval(ctx, in) },
 		})
+		if err == nil {
+			markStopped()
+		}
 		s.lastReceipt.Store(in.pipeline.Receipt())
 		if errors.Is(err, dirlayout.ErrReplaced) {
 			return nil, err

@@ -73,7 +73,8 @@ func Rebuild(dataDir, kind string, log *slog.Logger, report progress.Func) (info
 }
 
 // SaveSnapshot writes a snapshot of a stopped store to path, and replaces any file there. The
-// snapshot holds the state at the last checkpoint. After a clean shutdown, that is the final state.
+// snapshot holds the state at the last checkpoint. After a clean shutdown, that is the final state. After a kill,
+// the Raft log can have later writes; see Killed.
 func SaveSnapshot(dataDir, kind, path string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
 	dir, err := toolDir(dataDir, kind, log)
 	if err != nil {
@@ -175,11 +176,18 @@ type ImportInfo struct {
 // The store records it, and applies no log with another seed ID.
 func (i ImportInfo) SeedID() uint64 { return etcdfile.Result(i).SeedID() }
 
+// Killed reports whether the store in a data directory has stopped without a final checkpoint, so that its latest writes
+// may be only in the Raft log. Releases up to 0.9.0 do not record that.
+func Killed(dataDir string, log *slog.Logger) bool {
+	dir, err := toolDir(dataDir, "", log)
+	return err == nil && dir.Running()
+}
+
 // ErrCorrupt is wrapped by the error of Position for a store that is fenced or has corrupt segments.
 var ErrCorrupt = engine.ErrCorrupt
 
-// Position returns the cluster, the history, the origin and the log position of a stopped store, which are zero if the
-// directory holds no store. It detects the engine.
+// Position returns the cluster, the history, the origin, the log position and the lineage of a stopped store, which are
+// zero if the directory holds no store. It detects the engine, and rebuilds a corrupt index.
 func Position(dataDir string, log *slog.Logger) (*consensuspb.DeliverStart, error) {
 	dir, err := toolDir(dataDir, "", log)
 	if err != nil {
@@ -189,5 +197,7 @@ func Position(dataDir string, log *slog.Logger) (*consensuspb.DeliverStart, erro
 	if errors.Is(err, offline.ErrNoStore) {
 		return &consensuspb.DeliverStart{}, nil
 	}
-	return &consensuspb.DeliverStart{After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID, Origin: v.Origin.Proto()}, err
+	return &consensuspb.DeliverStart{
+		After: v.Log.Proto(), ClusterId: v.ClusterID, History: v.History.ID, Origin: v.Origin.Proto(), Lineage: v.Lineage.Proto(),
+	}, err
 }

@@ -63,9 +63,8 @@ func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consens
 	switch store, err := stored.Position(storeDir, log); {
 	case errors.Is(err, stored.ErrCorrupt):
 		return r, fmt.Errorf("%w: %w", consensusd.ErrIncomplete, err)
-	case err != nil: // a separate stored may be running, and the next start rebuilds a bad index
-		log.Warn("reading the position of the store failed; only the Raft log is checked", "err", err)
-		return consensusd.ForceNewCluster(consensusDir, log)
+	case err != nil: // the store may be ahead of the log, and the new cluster would discard its writes
+		return r, fmt.Errorf("read the member's store, which must be stopped: %w", err)
 	default:
 		return consensusd.ForceNewClusterWithStore(consensusDir, store, log)
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/keytext"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -68,13 +67,15 @@ func logInspect() *cobra.Command {
 }
 
 func logRepair() *cobra.Command {
-	dir, accept, engine := "", false, ""
+	var dir, storeDir, engine string
+	var accept bool
 	cmd := &cobra.Command{
 		Use:   "repair",
 		Short: "Rebuild a single-member cluster from a corrupt, rolled-back or missing Raft log",
 		Long: `Rebuilds a single-member cluster from a member whose Raft log is corrupt, rolled back or missing.
-It uses the intact part of the log and the member's store, which may lack the last few seconds of
-writes. The old log is kept next to the new log.
+If the intact part of the log continues the member's store, the command keeps both. Otherwise it keeps
+the store, which may lack the last few seconds of writes. The old log stays in the subdirectory kept-log-*.
+With separate daemons, stop the member's consensusd and stored, and set --store-dir.
 
 WARNING: acknowledged writes that are in neither the intact log nor the store are lost. First run
 "quartet status" with the endpoints of all members. If one has a quorum, use "quartet member replace" instead.`,
@@ -86,21 +87,27 @@ WARNING: acknowledged writes that are in neither the intact log nor the store ar
 			log := daemon.NewLog("warn")
 			b := bar.New(cmd.ErrOrStderr())
 			defer b.Clear()
-			var at logid.ID
-			if own := filepath.Join(dir, "store"); isDir(own) {
-				info, err := stored.Verify(own, engine, log, b.Report)
-				if err != nil {
-					return fmt.Errorf("verify the member's store: %w", err)
-				}
-				at = info.Log
+			storeDir, err := findStore(dir, storeDir)
+			if err != nil {
+				return err
 			}
-			r, err := consensusd.RepairLog(consensusDir(dir), at, log, b.Report)
+			store, err := stored.Position(storeDir, log)
+			if err == nil && store.After != nil {
+				_, err = stored.Verify(storeDir, engine, log, b.Report)
+			}
+			if err != nil {
+				return fmt.Errorf("verify the member's store: %w", err)
+			}
+			r, err := consensusd.RepairLogWithStore(consensusDir(dir), store, log, b.Report)
 			b.Clear()
 			switch {
 			case err != nil:
 				return err
 			case r.Damage == nil:
 				fmt.Fprintln(cmd.OutOrStdout(), "the log is intact; nothing was changed")
+			case r.StoreOnly:
+				fmt.Fprintf(cmd.OutOrStdout(), "kept the store's data up to index %d; the log does not continue from there, so any later writes are lost; "+
+					"the old log is in %s\n  %v\n", r.Last, r.Aside, r.Damage)
 			default:
 				fmt.Fprintf(cmd.OutOrStdout(), "kept all entries up to index %d; the old log is in %s\n  %v\n", r.Last, r.Aside, r.Damage)
 			}
@@ -108,6 +115,7 @@ WARNING: acknowledged writes that are in neither the intact log nor the store ar
 		},
 	}
 	addConsensusDir(cmd, &dir)
+	addStoreDir(cmd, &storeDir)
 	cmd.Flags().StringVar(&engine, "engine", engine, "storage engine of the member's store; empty detects it")
 	cmd.Flags().BoolVar(&accept, "accept-loss", false, "confirm that acknowledged writes may be lost (required)")
 	return cmd
@@ -118,6 +126,29 @@ func addConsensusDir(cmd *cobra.Command, dir *string) {
 	cmd.PreRunE = func(*cobra.Command, []string) error { return install.CheckLog(*dir) }
 	cmd.Flags().StringVar(dir, "data-dir", "", "data directory of the member, or of its consensusd (required)")
 	_ = cmd.MarkFlagRequired("data-dir") // it was just added
+}
+
+// addStoreDir adds --store-dir to a command that continues from the member's log and store.
+func addStoreDir(cmd *cobra.Command, dir *string) {
+	cmd.Flags().StringVar(dir, "store-dir", "", "data directory of the member's stopped stored; required with separate daemons")
+}
+
+// findStore returns the directory of the member's store, given --data-dir and --store-dir. The store can have writes that
+// the log lacks, and a recovery that ignored the store would discard them.
+func findStore(dataDir, storeDir string) (string, error) {
+	inside, beside := filepath.Join(dataDir, install.StoreDir), filepath.Join(dataDir, "..", install.StoreDir)
+	switch {
+	case storeDir != "" && !isDir(storeDir):
+		return "", fmt.Errorf("--store-dir=%s is not a directory", storeDir)
+	case storeDir != "":
+		return storeDir, nil
+	case consensusDir(dataDir) != dataDir, isDir(inside):
+		return inside, nil
+	case filepath.Base(dataDir) == install.LogDir && isDir(beside):
+		return beside, nil
+	}
+	return "", fmt.Errorf("%s holds no store, and the store may have writes that the Raft log lacks. "+
+		"Stop the member's stored, and set --store-dir to its data directory, or to an empty directory if the store is lost", dataDir)
 }
 
 // consensusDir is where consensusd keeps its log in a member's data directory.

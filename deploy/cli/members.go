@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/url"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"text/tabwriter"
@@ -233,9 +232,9 @@ cluster only when no old member is reachable.`,
 			if !force {
 				return errors.New("--force-new-cluster is required, to confirm that acknowledged writes may be lost and that the other members will not return")
 			}
-			// Only the directory of a compact member has the subdirectory "member".
-			if store == "" && (isDir(filepath.Join(dir, "store")) || isDir(filepath.Join(dir, "member"))) {
-				store = filepath.Join(dir, "store")
+			store, err := findStore(dir, store)
+			if err != nil {
+				return err
 			}
 			r, err := allinone.ForceNewCluster(consensusDir(dir), store, daemon.NewLog("warn"))
 			if err != nil {
@@ -247,7 +246,7 @@ cluster only when no old member is reachable.`,
 		},
 	}
 	addConsensusDir(cmd, &dir)
-	cmd.Flags().StringVar(&store, "store-dir", "", "data directory of the member's stopped stored, if it is not in --data-dir")
+	addStoreDir(cmd, &store)
 	cmd.Flags().BoolVar(&force, "force-new-cluster", false, "confirm that acknowledged writes may be lost and that the other members will not return (required)")
 	return cmd
 }

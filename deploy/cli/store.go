@@ -66,14 +66,20 @@ with another --engine does the same.`,
 
 func storeSnapshot() *cobra.Command {
 	var f storeFlags
+	var acceptLoss bool
 	cmd := &cobra.Command{
 		Use:   "snapshot FILE",
 		Short: "Save a snapshot of a stopped store to a file",
-		Long: `Saves a snapshot in etcd's format from a member that can no longer be started. The snapshot contains
-everything that the store had applied when it stopped. If the store was killed, the snapshot may lack
-the last few seconds of writes, which are only in the Raft log.`,
+		Long: `Saves a snapshot in etcd's format from a member that can no longer be started. The command fails if
+the member's Raft log has writes that the store lacks, as it can after a kill. It also fails if the
+store was killed and the log cannot be checked. With separate daemons, set --log-dir.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if !acceptLoss {
+				if err := f.checkNothingLogged(); err != nil {
+					return err
+				}
+			}
 			b := bar.New(cmd.ErrOrStderr())
 			info, err := stored.SaveSnapshot(f.dir, f.engine, args[0], daemon.NewLog("warn"), b.Report)
 			b.Clear()
@@ -84,11 +90,13 @@ the last few seconds of writes, which are only in the Raft log.`,
 		},
 	}
 	f.add(cmd, "engine")
+	f.addLogDir(cmd)
+	cmd.Flags().BoolVar(&acceptLoss, "accept-loss", false, "save the store even if it lacks acknowledged writes")
 	return cmd
 }
 
 // storeFlags identifies the store that a tool works on.
-type storeFlags struct{ dir, engine string }
+type storeFlags struct{ dir, engine, logDir string }
 
 func (f *storeFlags) add(cmd *cobra.Command, engineFlag string) {
 	cmd.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the store, such as default.etcd/store (required)")

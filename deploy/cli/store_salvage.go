@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,7 +10,6 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/bar"
-	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/commands"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -30,7 +28,8 @@ FILE must not exist, and its disk needs free space of up to three times the stor
 
 The output lists each affected item. A "lost" item is not in the snapshot. An "uncertain" item is in the
 snapshot with its last readable value, but an unreadable record may have changed or deleted it. A "logged"
-request is in the Raft log after the store's last checkpoint, so the snapshot may lack it.`,
+request is in the Raft log after the store's last checkpoint, so the snapshot may lack it. With separate
+daemons, set --log-dir to list these requests.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b := bar.New(cmd.ErrOrStderr())
@@ -38,13 +37,14 @@ request is in the Raft log after the store's last checkpoint, so the snapshot ma
 			result, err := stored.Salvage(f.dir, f.engine, o, daemon.NewLog("warn"), b.Report)
 			b.Clear()
 			if err == nil {
-				listLogged(cmd.OutOrStdout(), filepath.Join(f.dir, "..", "consensus"), result.Index)
+				f.listLogged(cmd.OutOrStdout(), result.Index)
 				printSalvaged(cmd.OutOrStdout(), result, o.File)
 			}
 			return err
 		},
 	}
 	f.add(cmd, "engine")
+	f.addLogDir(cmd)
 	cmd.Flags().BoolVar(&o.DisableAuth, "disable-auth", false, "turn authentication off in the snapshot; required if the user root is lost")
 	return cmd
 }
@@ -78,13 +78,10 @@ Keep the old directory. Restore to a new one, with the member's --name and --ini
 `, state, strings.ReplaceAll(file, "'", `'\''`))
 }
 
-// listLogged lists the writes that the Raft log in dir has after an index. They are not applied, because
+// listLogged lists the writes that the member's Raft log has after an index. They are not applied, because
 // their results can depend on lost keys.
-func listLogged(out io.Writer, dir string, after uint64) {
-	err := install.CheckLog(dir)
-	if err == nil && !consensusd.Begun(dir) {
-		err = fmt.Errorf("%s holds no Raft log", dir)
-	}
+func (f *storeFlags) listLogged(out io.Writer, after uint64) {
+	dir, err := f.findLog()
 	if err == nil {
 		err = consensusd.ReadLog(dir, after, daemon.NewLog("warn"), func(payload []byte) error { return listBatch(out, payload) })
 	}
@@ -95,18 +92,25 @@ func listLogged(out io.Writer, dir string, after uint64) {
 
 // listBatch prints one line for each change that the commands of a log entry may make.
 func listBatch(out io.Writer, payload []byte) error {
+	lines, err := describeBatch(payload)
+	for _, line := range lines {
+		fmt.Fprintln(out, "logged", line)
+	}
+	return err
+}
+
+// describeBatch names each change that the commands of a log entry may make.
+func describeBatch(payload []byte) (lines []string, err error) {
 	var batch logpb.Batch
 	if err := proto.Unmarshal(payload, &batch); err != nil {
-		return err
+		return nil, err
 	}
 	for _, c := range batch.Commands {
-		lines, err := commands.Describe(c.Kind, c.Body)
+		changes, err := commands.Describe(c.Kind, c.Body)
 		if err != nil {
-			return err
+			return lines, err
 		}
-		for _, line := range lines {
-			fmt.Fprintln(out, "logged", line)
-		}
+		lines = append(lines, changes...)
 	}
-	return nil
+	return lines, nil
 }

@@ -31,7 +31,7 @@ func Replace(o raftlog.Options, leader *consensuspb.Status, member uint64, keep 
 	if keep {
 		pattern = KeptPattern
 	}
-	if err := moveAside(o, marker, pattern); err != nil {
+	if _, err := moveAside(o, marker, pattern); err != nil {
 		return err
 	}
 	id, meta := joined(leader, member)
@@ -59,18 +59,18 @@ func (d Dir) asideBytes() (bytes int64) {
 	return bytes
 }
 
-// moveAside marks the log as lost, and moves its files to a new subdirectory that matches pattern. It leaves a
-// directory that has never had a log unmarked.
-func moveAside(o raftlog.Options, marker *Marker, pattern string) error {
+// moveAside marks the log as lost, moves its files to a new subdirectory that matches pattern, and returns that
+// subdirectory. It leaves a directory that has never had a log unmarked.
+func moveAside(o raftlog.Options, marker *Marker, pattern string) (string, error) {
 	disk, dir := marker.dir.FS, o.Dir
 	lock, err := raftlog.Lock(o)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer lock.Close()
 	names, err := disk.List(dir)
 	if err != nil {
-		return err
+		return "", err
 	}
 	begun := slices.Contains(names, MarkerFile)
 	names = slices.DeleteFunc(names, func(name string) bool {
@@ -80,19 +80,19 @@ func moveAside(o raftlog.Options, marker *Marker, pattern string) error {
 		err = marker.setLocked(stateLost)
 	}
 	if err != nil || len(names) == 0 {
-		return err
+		return "", err
 	}
 	aside, err := filesys.MkdirTemp(disk, dir, strings.TrimSuffix(pattern, "*"))
 	if err != nil {
-		return err
+		return "", err
 	}
 	slices.Sort(names)
 	for _, name := range names {
 		if err := disk.Rename(filepath.Join(dir, name), filepath.Join(aside, name)); err != nil {
-			return err
+			return "", err
 		}
 	}
-	return errors.Join(durable.SyncDirIn(disk, aside), durable.SyncDirIn(disk, dir))
+	return aside, errors.Join(durable.SyncDirIn(disk, aside), durable.SyncDirIn(disk, dir))
 }
 
 // RemoveAside removes the logs that Replace has moved aside.

@@ -72,6 +72,7 @@ func TestEpochAndReplacedLogSurviveAPowerCut(t *testing.T) {
 	r := &stepRecorder{FS: filesys.OS(), root: t.TempDir()}
 	o := raftlog.Options{Dir: filepath.Join(r.root, "log"), FS: r}
 	r.expect(t, DirOf(o).WriteEpoch(2), `sync log/EPOCH, sync log, sync \.$`)
-	r.expect(t, moveAside(o, &Marker{dir: DirOf(o)}, KeptPattern),
+	_, err := moveAside(o, &Marker{dir: DirOf(o)}, KeptPattern)
+	r.expect(t, err,
 		`rename to log/BEGUN, sync log, .*rename to log/kept-log-\w+/EPOCH, sync log/kept-log-\w+, sync log$`)
 }

@@ -291,7 +291,7 @@ func decideForm(e *Evidence) Decision {
 	switch {
 	case e.Content() == consensuspb.InquireResponse_DATA:
 		return wait("no peer with a Raft log responds, and this member's files may be the only copy of the data. Start the other members, and check the network. " +
-			NoQuorumProof + ", stop this member: quartet log repair continues from a damaged log and the store, and quartet store snapshot saves a store without a log")
+			NoQuorumProof + ", stop this member: quartet log repair continues from a damaged log and the store (with separate daemons, set --store-dir), and quartet store snapshot saves a store without a log")
 	case e.JoinOnly:
 		return wait("no peer with a Raft log responds, and " + joinOnlyFlags + " forbids a new cluster; start the other members")
 	case e.Store == nil:

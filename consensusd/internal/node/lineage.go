@@ -72,9 +72,9 @@ func (n *Node) currentLineage() (l logid.Lineage, led bool) {
 
 func (n *Node) committedLineage() logid.Lineage { return n.lineage.UpTo(logid.Index(n.delivered)) }
 
-// readLineage returns the lineage of a stored log. It continues the saved lineage if that reaches the log. Releases up to
+// ReadLineage returns the lineage of a stored log. It continues the saved lineage if that reaches the log. Releases up to
 // 0.4.0 save none.
-func readLineage(s Storage, saved logid.Lineage) (logid.Lineage, error) {
+func ReadLineage(s Storage, saved logid.Lineage) (logid.Lineage, error) {
 	first, err := s.FirstIndex()
 	if err != nil {
 		return saved, err

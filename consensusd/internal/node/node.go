@@ -259,7 +259,7 @@ func (n *Node) open() error {
 		return fmt.Errorf("read the log's last index: %w", err)
 	}
 	n.delivered, n.deliveredTerm = start.Applied, start.AppliedTerm
-	n.lineage, err = readLineage(n.deps.Storage, start.Lineage)
+	n.lineage, err = ReadLineage(n.deps.Storage, start.Lineage)
 	if err != nil {
 		return fmt.Errorf("read the log's leaderships: %w", err)
 	}

@@ -62,7 +62,7 @@ var reverts = []struct {
 			"store.ChunkPool{}.Put(&rows); result.Body = store.EncodeRange(answer)"},
 	}, "stored/internal/read", "TestResultsBelongToTheirReceiver"},
 	{"forced-while-copying", `Theme: .*Members:3 .*Split:false.*SelfHeal:true`, `without the cluster's data|waited in vain for a (write|quorum)|removed all voters`, []edit{
-		{"consensusd/tools.go", "return ErrIncomplete", "return nil"},
+		{"consensusd/tools.go", "return f, ErrIncomplete", "return f, nil"},
 	}, "consensusd", "TestForcedRecoveryNeedsCompleteData"},
 	{"restored-store-accepts-any-log", `Theme:mistakes.*LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []edit{
 		{"services/logid/origin.go", "return History{Epoch: o.Epoch,", "return false && History{Epoch: o.Epoch,"},

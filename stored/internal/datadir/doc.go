@@ -13,6 +13,7 @@
 //	<engine>.kept-*     a replaced store with data that no other member has; an operator removes it
 //	<engine>/to-*       the index of the named engine during a swap; see swap.go
 //	<engine>/RECEIPT    the last entry from the local member; optional
+//	<engine>/RUNNING    exists while the store runs, and stays after a kill
 //	<engine>.fenced     the reason why the store is fenced
 //	<engine>.repairs    the times and causes of the latest repairs; optional
 //	<engine>.index      the number of keys in each block of the keyspace; optional

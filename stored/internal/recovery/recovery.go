@@ -221,7 +221,7 @@ func Decide(e *Evidence) Decision {
 		return refuse("the store and its member's log have a different history, %s and %s; %s: check --member-consensus and --data-dir",
 			store.History, log.History, keptAdvice)
 	case e.Fault == Mismatch && !superseded && !e.Fenced && log.Members <= 1:
-		return refuse("the Raft log has lost entries that the store has applied; %s: quartet log repair continues from the store", keptAdvice)
+		return refuse("the Raft log has lost entries that the store has applied; %s: quartet log repair continues from the store (with separate daemons, set --store-dir)", keptAdvice)
 	case e.Fault == Mismatch && !superseded && !e.Fenced:
 		return Decision{Action: Fence, Reason: "the store has applied entries that the cluster has abandoned, as after a rollback of the other members' disks"}
 	case e.Fault == Mismatch && !e.Fenced && log.First == 1:

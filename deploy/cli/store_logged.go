@@ -1,0 +1,66 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// addLogDir adds --log-dir to a command that copies a store.
+func (f *storeFlags) addLogDir(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.logDir, "log-dir", "", "data directory of the member's stopped consensusd; empty looks for the Raft log beside the store")
+}
+
+// findLog returns the directory of the member's Raft log. With --wal-dir, that is a link beside the store.
+func (f *storeFlags) findLog() (string, error) {
+	dir := consensusDir(cmp.Or(f.logDir, filepath.Join(f.dir, "..", install.LogDir)))
+	err := install.CheckLog(dir)
+	if err == nil && !consensusd.Begun(dir) {
+		err = fmt.Errorf("%s holds no Raft log; with separate daemons, set --log-dir to the data directory of the member's consensusd", dir)
+	}
+	return dir, err
+}
+
+// checkNothingLogged returns an error if a copy of the store would lack writes that are in the member's Raft log. A store
+// that has stopped cleanly needs no log, but a killed store does.
+func (f *storeFlags) checkNothingLogged() error {
+	const remedy = "No snapshot was saved. To include the latest writes, start the member, let it catch up, and stop it cleanly; " +
+		"without a quorum, first run quartet member recover or quartet log repair. To save the store without these writes, add --accept-loss"
+	log := daemon.NewLog("warn")
+	store, err := stored.Position(f.dir, log)
+	switch {
+	case errors.Is(err, stored.ErrCorrupt), err == nil && store.After == nil:
+		return nil // the copy fails with its own explanation
+	case err != nil:
+		return err
+	}
+	changes := 0
+	dir, err := f.findLog()
+	if err == nil {
+		err = consensusd.ReadLogAfterStore(dir, store, log, func(payload []byte) error {
+			lines, err := describeBatch(payload)
+			changes += len(lines)
+			return err
+		})
+	}
+	switch {
+	case changes > 0:
+		return fmt.Errorf("the store lacks writes that are in the Raft log in %s (%d changes). %s", dir, changes, remedy)
+	case errors.Is(err, consensusd.ErrIncomplete):
+		return fmt.Errorf("the store is older than the Raft log in %s, and cannot catch up from it. "+
+			"No snapshot was saved. Use the store of another member, or add --accept-loss to save this one", dir)
+	case err != nil && stored.Killed(f.dir, log):
+		return fmt.Errorf("the store was killed and may lack its latest writes, and the Raft log cannot be checked: %w. %s", err, remedy)
+	case err != nil && f.logDir != "":
+		return fmt.Errorf("check --log-dir: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,95 @@
+package healing
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+)
+
+// path returns an entry of the member's data directory.
+func (m *member) path(name string) string { return filepath.Join(m.dir, name) }
+
+// killedWithLoggedWrite returns a killed single member whose store has the original value, and whose log has the current one.
+func killedWithLoggedWrite(t *testing.T, flags func(*fixture) []string) (*fixture, *member) {
+	f, all := plan(t, 1)
+	m := all[0]
+	f.form(all, flags(f)...)
+	m.stop()
+	m.start(flags(f)...)
+	m.awaitValue(original)
+	m.kill()
+	rollBack := f.snapshot(m.path("store")) // no checkpoint can then save the write in time
+	m.start(flags(f)...)
+	m.put(key, current)
+	m.kill()
+	rollBack()
+	return f, m
+}
+
+// requireOutput runs quartet, and checks whether it fails and what it prints.
+func (f *fixture) requireOutput(fails bool, want string, args ...string) {
+	f.t.Helper()
+	out, err := f.Quartet(f.t.Context(), args...)
+	f.must(expect(fails == (err != nil) && strings.Contains(fmt.Sprint(out, err), want), "%v printed %q and returned %v, want %q", args, out, err, want))
+}
+
+func TestStoreSnapshotOmitsNoLoggedWrite(t *testing.T) {
+	tier.Slow.Require(t)
+	f, m := killedWithLoggedWrite(t, func(f *fixture) []string { return []string{"--wal-dir=" + filepath.Join(f.Dir(), "wal")} })
+	file, store, separate := filepath.Join(f.Dir(), "backup.db"), m.path("store"), filepath.Join(f.Dir(), "separate")
+	snapshot := func(fails bool, want string, flags ...string) {
+		t.Helper()
+		f.requireOutput(fails, want, append([]string{"store", "snapshot", file}, flags...)...)
+		f.must(expect(fails == (os.Remove(file) != nil), "with %v, the file does not match the result", flags))
+	}
+	snapshot(true, "lacks writes that are in the Raft log", "--data-dir", store)
+	snapshot(false, "saved", "--data-dir", store, "--accept-loss")
+
+	f.must(os.Rename(store, separate))
+	snapshot(true, "set --log-dir", "--data-dir", separate)
+	snapshot(true, "add --accept-loss", "--data-dir", separate, "--log-dir", m.path("consensus"))
+	f.requireOutput(false, `logged put "key"`, "store", "salvage", file+".salvaged", "--data-dir", separate, "--log-dir", m.path("consensus"))
+	f.must(os.Rename(separate, store))
+
+	// A kill does no harm if the log has no further write.
+	m.start()
+	m.awaitValue(current)
+	m.stop()
+	m.start()
+	m.awaitValue(current)
+	m.kill()
+	snapshot(false, "saved", "--data-dir", store)
+
+	m.start()
+	m.awaitValue(current)
+	m.stop()
+	snapshot(false, "saved", "--data-dir", store)
+	f.must(os.Rename(store, separate))
+	snapshot(false, "saved", "--data-dir", separate)
+	snapshot(true, "holds no Raft log", "--data-dir", separate, "--log-dir", f.Dir())
+}
+
+func TestRecoveryOfSeparateDirectoriesKeepsLoggedWrites(t *testing.T) {
+	tier.Slow.Require(t)
+	f, m := killedWithLoggedWrite(t, func(*fixture) []string { return nil })
+	log, store := filepath.Join(f.Dir(), "raft"), filepath.Join(f.Dir(), "rows")
+	f.must(os.Rename(m.path("consensus"), log))
+	f.must(os.Rename(m.path("store"), store))
+	f.must(os.WriteFile(filepath.Join(log, "BEGUN"), []byte("lost"), 0o600))
+	for _, command := range [][]string{{"member", "recover", force}, {"log", "repair", "--accept-loss"}} {
+		f.requireOutput(true, "set --store-dir", append(command, "--data-dir", log)...)
+		f.requireOutput(true, "is not a directory", append(command, "--data-dir", log, "--store-dir", store+"-typo")...)
+	}
+	f.requireOutput(true, "quartet log repair", "member", "recover", force, "--data-dir", log, "--store-dir", store)
+	f.requireOutput(false, "kept all entries", "log", "repair", "--accept-loss", "--data-dir", log, "--store-dir", store)
+	f.must(os.Rename(log, m.path("consensus")))
+	f.must(os.Rename(store, m.path("store")))
+	m.start()
+	m.awaitValue(current)
+	// The position of a running store is unknown.
+	f.requireOutput(true, "must be stopped", "member", "recover", force, "--data-dir", f.Dir(), "--store-dir", m.path("store"))
+}

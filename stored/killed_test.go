@@ -1,0 +1,27 @@
+package stored_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/quartet-kv/quartet/stored"
+)
+
+func TestKillIsRememberedUntilTheStoreHasCaughtUp(t *testing.T) {
+	c, cfg, _ := stoppedStore(t, stored.EngineBadger)
+	runWithoutLog := func() {
+		s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric})
+		must(t, err)
+		closeUnrun(s)
+	}
+	runWithoutLog()
+	if stored.Killed(cfg.DataDir, discard) {
+		t.Error("a store that has stopped cleanly counts as killed")
+	}
+	must(t, os.WriteFile(filepath.Join(cfg.DataDir, cfg.Engine, "RUNNING"), nil, 0o600))
+	runWithoutLog()
+	if !stored.Killed(cfg.DataDir, discard) {
+		t.Error("a start without the Raft log has made the store forget the kill")
+	}
+}
