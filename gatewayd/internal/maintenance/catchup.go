@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/logid"
 )
 
@@ -26,8 +27,14 @@ func (s *Server) catchUp(ctx context.Context) error {
 	var readIndex logid.ID
 	for known := false; s.Edge.Led(); {
 		status, err := s.storeStatus(limited)
-		if err != nil || status.Filling || status.Fenced != "" {
+		if err != nil {
 			return rpc.ReadError(ctx, err)
+		}
+		if status.Filling || status.Fenced != "" {
+			if rpc.RequiresLeader(ctx) { // the store might begin to serve, still behind, before the caller's request
+				return rpc.ReadError(ctx, errs.ErrNotReady)
+			}
+			return nil
 		}
 		if !known {
 			readIndex, err = s.tryReadIndex(limited)

@@ -70,6 +70,7 @@ func TestCatchUpWaitsForEntriesWithoutRevision(t *testing.T) {
 		"lagging store":              {cluster: laggingCluster{applied: time.Second, leaderLost: never}, wantWait: time.Second},
 		"stuck store":                {cluster: laggingCluster{applied: never, leaderLost: never}, wantWait: requestTimeout, wantErr: true},
 		"fenced store":               {cluster: laggingCluster{applied: never, leaderLost: never, fenced: "corrupt"}},
+		"fenced, leader required":    {cluster: laggingCluster{leaderLost: never, fenced: "corrupt"}, requireLeader: true, wantErr: true},
 		"no leader":                  {cluster: laggingCluster{applied: never, noQuorum: true}},
 		"required leader steps down": {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, requireLeader: true, wantWait: askMax + catchUpPause, wantErr: true},
 		"leader steps down":          {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, wantWait: askMax + catchUpPause},
