@@ -2,10 +2,11 @@ package cli
 
 import (
 	"io"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/services/datadir"
 )
 
 func TestMigrateRefusesBadFlags(t *testing.T) {
@@ -28,7 +29,7 @@ func TestMigrateRefusesBadFlags(t *testing.T) {
 			t.Errorf("%s: got %v, want an error with %q", args, err, want)
 		}
 	}
-	if _, err := os.Stat(dir); err == nil {
-		t.Error("a refused command created the data directory")
+	if datadir.CheckFinished(dir) == nil {
+		t.Error("a member would start empty after a refused command")
 	}
 }
