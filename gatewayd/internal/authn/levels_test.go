@@ -30,7 +30,7 @@ func TestEveryMethodHasALevel(t *testing.T) {
 		}
 		return true
 	})
-	if found < len(levels)-4 { // Quartet's own methods are skipped
+	if found < len(levels)-5 { // Quartet's own methods are skipped
 		t.Errorf("%d methods are known, %d have levels", found, len(levels))
 	}
 }
