@@ -56,7 +56,7 @@ With --prefix and --into, the command makes one prefix of a running cluster equa
 point, with ordinary writes. It keeps and reports concurrent writes. --dry-run lists the difference.
 Without --force, it writes only if the backup holds that cluster's current state.
 
-If a file that the restore needs is corrupt or missing, the command names the file and creates nothing.`,
+If a file that the restore needs is corrupt or missing, the command names the file and restores nothing.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
