@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"errors"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -49,6 +51,14 @@ func TestBackupRefusesBadInputAndCreatesNothing(t *testing.T) {
 		root.SetOut(io.Discard)
 		if err := root.Execute(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want one with %q", line, err, want)
+		}
+		// A failed restore leaves an empty work directory, which keeps a member from starting without data.
+		for _, dir := range []string{"quartet-data", "a.etcd"} {
+			if entries, _ := os.ReadDir(dir); len(entries) == 1 && strings.HasPrefix(line, "restore") {
+				if err := errors.Join(os.Remove(filepath.Join(dir, entries[0].Name())), os.Remove(dir)); err != nil {
+					t.Errorf("%s: %v", line, err)
+				}
+			}
 		}
 		if entries, _ := os.ReadDir("."); len(entries) != 1 {
 			t.Fatalf("%s: the directory now holds %v", line, entries)

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 
@@ -127,8 +128,10 @@ func (f *fixture) checkRefused(flags ...string) string {
 	f.t.Helper()
 	dir := f.t.TempDir()
 	out, err := f.try(f.program, append([]string{"backup", "restore", "--from", f.target, "--data-dir", dir}, flags...)...)
-	left, _ := os.ReadDir(dir) // a removed directory counts as empty
-	if err == nil || len(left) > 0 {
+	// An empty work directory stays, which keeps a member from starting without data.
+	entries, _ := os.ReadDir(dir)
+	left, _ := fs.Glob(os.DirFS(dir), "*/*")
+	if err == nil || len(entries) > 1 || len(left) > 0 {
 		f.t.Fatalf("restore %v: error %v, files %v, want an error and no files\n%s", flags, err, left, out)
 	}
 	return out
