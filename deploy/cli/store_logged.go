@@ -42,18 +42,18 @@ func (f *storeFlags) checkNothingLogged() error {
 	case err != nil:
 		return err
 	}
-	changes := 0
+	logged := false
 	dir, err := f.findLog()
 	if err == nil {
 		err = consensusd.ReadLogAfterStore(dir, store, log, func(payload []byte) error {
 			lines, err := describeBatch(payload)
-			changes += len(lines)
+			logged = logged || len(lines) > 0
 			return err
 		})
 	}
 	switch {
-	case changes > 0:
-		return fmt.Errorf("the store lacks writes that are in the Raft log in %s (%d changes). %s", dir, changes, remedy)
+	case logged:
+		return fmt.Errorf("the store lacks writes that are in the Raft log in %s. %s", dir, remedy)
 	case errors.Is(err, consensusd.ErrIncomplete):
 		return fmt.Errorf("the store is older than the Raft log in %s, and cannot catch up from it. "+
 			"No snapshot was saved. Use the store of another member, or add --accept-loss to save this one", dir)
