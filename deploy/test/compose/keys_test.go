@@ -3,6 +3,7 @@ package compose
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -19,7 +20,8 @@ func TestInitialKeys(t *testing.T) {
 	expect := func(service, want string) {
 		t.Helper()
 		c.waitHealthy(service)
-		if got := c.compose("exec", "-T", service, "quartet", "keys", "export"); got != want {
+		export := c.compose("exec", "-T", service, "quartet", "keys", "export")
+		if got := regexp.MustCompile(`(?m)^#.*\n`).ReplaceAllString(export, ""); got != want {
 			t.Errorf("%s has the keys %q, want %q", service, got, want)
 		}
 	}
