@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/keyfile"
 	"github.com/quartet-kv/quartet/services/store"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // initialKeysLogInterval is the pause between two warnings of a load that keeps failing.
@@ -79,15 +80,18 @@ func (c *Config) readInitialKeys() (keys initialKeys, err error) {
 // before it accepts clients, so no client sees the cluster without the keys, and no other write precedes them. The
 // revision is the only state, so a kill at any time leaves all keys or a cluster that is still new.
 //
-// A transaction cannot compare the cluster's revision, so it requires an empty keyspace instead. A gateway that stalls
-// between its read and its proposal therefore loads the keys again if a client has deleted every key in that time.
+// The reads only avoid a needless proposal. The stores decide at the command's place in the log, because the gateway
+// may stall after its reads. No comparison can tell a new cluster from an emptied one, so the command is an INITIAL_TXN.
+// Beside an older member, the gateway proposes a TXN, which requires only an empty keyspace.
 type initialLoad struct {
 	keys      initialKeys
 	index     rpc.ReadIndexer
 	reader    rpc.Reader
 	proposals rpc.Proposer
-	timeout   time.Duration // of each step
-	log       *slog.Logger
+	// oldestProtocol is the method of cluster.Directory.
+	oldestProtocol func() (oldest uint32, complete bool)
+	timeout        time.Duration // of each step
+	log            *slog.Logger
 }
 
 // run returns when the cluster is beyond revision 1, or ctx ends. During the wait it runs standBy, which responds to probes.
@@ -138,7 +142,15 @@ func (l initialLoad) try(ctx context.Context) error {
 	if err != nil || result.Revision > 1 {
 		return err
 	}
+	oldest, complete := l.oldestProtocol()
+	if !complete {
+		return errors.New("the releases of the stores are not known yet")
+	}
+	kind := logpb.Command_INITIAL_TXN
+	if oldest < version.InitialTxn {
+		kind = logpb.Command_TXN
+	}
 	l.log.Info("loading the initial keys, because the cluster is new")
-	_, err = l.proposals.Propose(auth.WithCaller(ctx, auth.Caller{}), logpb.Command_TXN, l.keys.txn) // a daemon needs no user
+	_, err = l.proposals.Propose(auth.WithCaller(ctx, auth.Caller{}), kind, l.keys.txn) // a daemon needs no user
 	return err
 }

@@ -15,13 +15,15 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
 // startingCluster has the revision stale at any store, and current at a read index. It loses the outcome of a proposal.
 type startingCluster struct {
 	stale, current int64
 	quorum         bool
-	proposals      int
+	protocol       uint32 // 0 if it is unknown
+	proposals      string // their kinds
 }
 
 func (c *startingCluster) Wait(context.Context) (logid.ID, logid.Term, error) {
@@ -38,30 +40,40 @@ func (c *startingCluster) Read(_ context.Context, _ *storepb.ReadRequest, floor 
 	return store.Result{ReadResult: &storepb.ReadResult{Revision: c.current}}, nil
 }
 
-func (c *startingCluster) Propose(context.Context, logpb.Command_Kind, []byte) (*storepb.Outcome, error) {
-	c.proposals++
+func (c *startingCluster) Propose(_ context.Context, kind logpb.Command_Kind, _ []byte) (*storepb.Outcome, error) {
+	c.proposals += kind.String()
 	c.current++
 	return nil, context.DeadlineExceeded
 }
 
+func (c *startingCluster) oldestProtocol() (oldest uint32, complete bool) {
+	return c.protocol, c.protocol != 0
+}
+
 func TestInitialKeysAreProposedOnlyToANewCluster(t *testing.T) {
+	const protocol = version.InitialTxn
 	for name, c := range map[string]struct {
 		cluster   startingCluster
-		proposals int
+		proposals string
 		serves    bool
 	}{
-		"new":                   {startingCluster{stale: 1, current: 1, quorum: true}, 1, true},
-		"new without a quorum":  {startingCluster{stale: 1, current: 1}, 0, false},
-		"used, lagging store":   {startingCluster{stale: 1, current: 3, quorum: true}, 0, true},
-		"used without a quorum": {startingCluster{stale: 3, current: 3}, 0, true},
+		"new":                   {startingCluster{stale: 1, current: 1, quorum: true, protocol: protocol}, "INITIAL_TXN", true},
+		"new with an old store": {startingCluster{stale: 1, current: 1, quorum: true, protocol: protocol - 1}, "TXN", true},
+		"new, unknown releases": {startingCluster{stale: 1, current: 1, quorum: true}, "", false},
+		"new without a quorum":  {startingCluster{stale: 1, current: 1, protocol: protocol}, "", false},
+		"used, lagging store":   {startingCluster{stale: 1, current: 3, quorum: true, protocol: protocol}, "", true},
+		"used without a quorum": {startingCluster{stale: 3, current: 3}, "", true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			load := initialLoad{keys: initialKeys{txn: []byte("txn")}, index: &c.cluster, reader: &c.cluster, proposals: &c.cluster, timeout: time.Second, log: slog.New(slog.DiscardHandler)}
+			load := initialLoad{
+				keys: initialKeys{txn: []byte("txn")}, index: &c.cluster, reader: &c.cluster, proposals: &c.cluster,
+				oldestProtocol: c.cluster.oldestProtocol, timeout: time.Second, log: slog.New(slog.DiscardHandler),
+			}
 			err := load.run(ctx, func(context.Context, string) {})
 			if (err == nil) != c.serves || c.cluster.proposals != c.proposals {
-				t.Errorf("%s: got %d proposals and %v", name, c.cluster.proposals, err)
+				t.Errorf("%s: got the proposals %q and %v", name, c.cluster.proposals, err)
 			}
 		})
 	}

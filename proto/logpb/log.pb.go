@@ -55,6 +55,8 @@ const (
 	// A TOKEN_KEY that replaces any key, and raises the auth revision. It is refused while auth is disabled.
 	// Its batch needs protocol 5.
 	Command_TOKEN_KEY_REPLACE Command_Kind = 19
+	// A TXN that does nothing unless the cluster is at revision 1, and so has never had a key. Its batch needs protocol 6.
+	Command_INITIAL_TXN Command_Kind = 20
 )
 
 // Enum value maps for Command_Kind.
@@ -80,6 +82,7 @@ var (
 		17: "LEASE_EXPIRE_V2",
 		18: "TOKEN_KEY",
 		19: "TOKEN_KEY_REPLACE",
+		20: "INITIAL_TXN",
 	}
 	Command_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":  0,
@@ -102,6 +105,7 @@ var (
 		"LEASE_EXPIRE_V2":   17,
 		"TOKEN_KEY":         18,
 		"TOKEN_KEY_REPLACE": 19,
+		"INITIAL_TXN":       20,
 	}
 )
 
@@ -1277,13 +1281,13 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05needs\x18\x05 \x01(\rR\x05needs\x12\x1e\n" +
 	"\n" +
 	"leadership\x18\x06 \x01(\x06R\n" +
-	"leadership\"\xec\x03\n" +
+	"leadership\"\xfd\x03\n" +
 	"\aCommand\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.quartet.log.v1.Command.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12#\n" +
 	"\rauth_revision\x18\x04 \x01(\x04R\fauthRevision\x12\x14\n" +
-	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xcb\x02\n" +
+	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xdc\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fSESSION_OPEN\x10\x01\x12\x11\n" +
@@ -1306,7 +1310,8 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x06TXN_V2\x10\x10\x12\x13\n" +
 	"\x0fLEASE_EXPIRE_V2\x10\x11\x12\r\n" +
 	"\tTOKEN_KEY\x10\x12\x12\x15\n" +
-	"\x11TOKEN_KEY_REPLACE\x10\x13\">\n" +
+	"\x11TOKEN_KEY_REPLACE\x10\x13\x12\x0f\n" +
+	"\vINITIAL_TXN\x10\x14\">\n" +
 	"\n" +
 	"AuthChange\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x16\n" +

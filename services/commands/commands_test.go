@@ -45,7 +45,7 @@ func TestQuotaLimitsOnlyCommandsThatAddData(t *testing.T) {
 		t.Fatal(err)
 	}
 	for body, wantLimited := range map[string][]string{
-		string(txnWithPut): {"PUT", "LEASE_GRANT", "TXN", "TXN_V2"},
+		string(txnWithPut): {"PUT", "LEASE_GRANT", "TXN", "TXN_V2", "INITIAL_TXN"},
 		"":                 {"PUT", "LEASE_GRANT"},
 		"\xff":             {"PUT", "LEASE_GRANT"},
 	} {

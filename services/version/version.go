@@ -19,7 +19,7 @@ var Release = "0.10.0-dev"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
 var (
-	protocol = "5"
+	protocol = "6"
 	oldest   = "1"
 )
 
@@ -40,6 +40,9 @@ const TokenKey = 4
 
 // TokenKeyReplace is the protocol version that added logpb.Command_TOKEN_KEY_REPLACE.
 const TokenKeyReplace = 5
+
+// InitialTxn is the protocol version that added logpb.Command_INITIAL_TXN.
+const InitialTxn = 6
 
 // Protocol is this build's.
 func Protocol() uint32 { return number(protocol) }

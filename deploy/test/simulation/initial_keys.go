@@ -30,7 +30,7 @@ func (w *world) configureInitialKeys(c *gatewayd.Config) {
 }
 
 // deleteInitialKeys is the first request after the faults of the first start. It must find all initial keys, written by
-// one transaction. It deletes all but the last, so that a gateway which is still starting finds a key.
+// one transaction. It deletes them, while other gateways may still be about to propose theirs.
 func (o *operator) deleteInitialKeys() {
 	if !o.settings.InitialKeys {
 		return
@@ -42,8 +42,8 @@ func (o *operator) deleteInitialKeys() {
 		}
 		return err
 	})
-	o.until("the deletion of an initial key", func(ctx context.Context) error {
-		_, err := o.client.Delete(ctx, initialPrefix+"a")
+	o.until("the deletion of the initial keys", func(ctx context.Context) error {
+		_, err := o.client.Delete(ctx, initialPrefix, clientv3.WithPrefix())
 		return err
 	})
 }
@@ -56,8 +56,8 @@ func (o *operator) checkInitialKeysStayDeleted() {
 	o.deadline = time.Now().Add(serviceWithin)
 	o.until("a read of the initial keys", func(ctx context.Context) error {
 		resp, err := o.client.Get(ctx, initialPrefix, clientv3.WithPrefix())
-		if err == nil && resp.Count != initialCount-1 {
-			o.fail("the cluster has %d initial keys after one was deleted", resp.Count)
+		if err == nil && resp.Count != 0 {
+			o.fail("the cluster has %d initial keys after their deletion", resp.Count)
 		}
 		return err
 	})

@@ -141,6 +141,10 @@ func (g *generator) batch() *logpb.Batch {
 		b.Commands[0].Kind = []logpb.Command_Kind{logpb.Command_TOKEN_KEY, logpb.Command_TOKEN_KEY_REPLACE}[g.r.IntN(2)]
 		b.Commands[0].Body = auth.NewKey(g.r.Uint64N(8))
 	}
+	if g.v2 && b.Commands[0].Kind == logpb.Command_TXN && g.r.IntN(4) == 0 {
+		b.Needs = version.InitialTxn
+		b.Commands[0].Kind = logpb.Command_INITIAL_TXN
+	}
 	return b
 }
 

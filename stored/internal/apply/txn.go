@@ -45,6 +45,14 @@ func (m *Machine) applyTxnV2(body []byte) (result, error) {
 	return m.applyTxn(logpb.Command_TXN_V2, body)
 }
 
+// applyInitialTxn applies a transaction only if the cluster has never had a key.
+func (m *Machine) applyInitialTxn(body []byte) (result, error) {
+	if m.meta.Revision > 1 {
+		return result{}, nil
+	}
+	return m.applyClientTxn(body)
+}
+
 // applyTxn applies a transaction, and returns a response that is built when it is sent. NOSPACE refuses a transaction
 // that contains a put, unless it is a COMPACTOR_TXN in the form that Kubernetes' compactor sends.
 func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
