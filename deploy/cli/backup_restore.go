@@ -56,7 +56,9 @@ With --prefix and --into, the command makes one prefix of a running cluster equa
 point, with ordinary writes. It keeps and reports concurrent writes. --dry-run lists the difference.
 Without --force, it writes only if the backup holds that cluster's current state.
 
-If a file that the restore needs is corrupt or missing, the command names the file and restores nothing.`,
+If a file that the restore needs is corrupt or missing, the command names the file and restores nothing.
+If the command fails, no server starts on a directory without data until you run the command again,
+or move the directory's entry restore.unfinished away.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
@@ -125,10 +127,10 @@ func (o *backupRestoreOptions) validate(fs *pflag.FlagSet) (err error) {
 }
 
 func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, messages io.Writer) error {
-	if err := o.validate(fs); err != nil {
-		return err
-	}
 	dirs, targets, err := o.resolve(fs)
+	if err == nil {
+		err = o.validate(fs)
+	}
 	if err != nil {
 		return err
 	}

@@ -1,15 +1,13 @@
 package cli
 
 import (
-	"errors"
 	"io"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 )
 
-func TestBackupRefusesBadInputAndCreatesNothing(t *testing.T) {
+func TestBackupRefusesBadInputAndWritesNoData(t *testing.T) {
 	t.Chdir(t.TempDir())
 	t.Setenv("QUARTET_USER", "")
 	err := os.MkdirAll("full/store/badger", 0o700)
@@ -52,12 +50,10 @@ func TestBackupRefusesBadInputAndCreatesNothing(t *testing.T) {
 		if err := root.Execute(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want one with %q", line, err, want)
 		}
-		// A failed restore leaves an empty work directory, which keeps a member from starting without data.
+		// A failed restore leaves only an empty work directory, which keeps a member from starting empty.
 		for _, dir := range []string{"quartet-data", "a.etcd"} {
-			if entries, _ := os.ReadDir(dir); len(entries) == 1 && strings.HasPrefix(line, "restore") {
-				if err := errors.Join(os.Remove(filepath.Join(dir, entries[0].Name())), os.Remove(dir)); err != nil {
-					t.Errorf("%s: %v", line, err)
-				}
+			if os.Remove(dir+"/restore.unfinished") == nil {
+				_ = os.Remove(dir) // the check below reports a failure
 			}
 		}
 		if entries, _ := os.ReadDir("."); len(entries) != 1 {

@@ -111,7 +111,7 @@ func holdsData(dir string) bool {
 }
 
 // warnOfDefaultDataDir begins with the words of etcd's warning.
-func (c *Config) warnOfDefaultDataDir(map[string]string) {
+func (c *Config) warnOfDefaultDataDir() {
 	if c.values["data-dir"] != "" {
 		return
 	}

@@ -147,7 +147,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 	problems = append(problems, c.cluster()...)
 	c.clients()
 	env := settings.Variables(environ, "")
-	c.warnOfDefaultDataDir(env)
+	c.warnOfDefaultDataDir()
 	problems = append(problems, c.rootPassword(env), f.checkMisplacedPassword(&c, env))
 	console := f.fs.Lookup("console-listen")
 	problems = append(problems, c.security(console != nil && console.Changed)...)

@@ -2,8 +2,8 @@ package backup
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -128,11 +128,10 @@ func (f *fixture) checkRefused(flags ...string) string {
 	f.t.Helper()
 	dir := f.t.TempDir()
 	out, err := f.try(f.program, append([]string{"backup", "restore", "--from", f.target, "--data-dir", dir}, flags...)...)
-	// An empty work directory stays, which keeps a member from starting without data.
-	entries, _ := os.ReadDir(dir)
-	left, _ := fs.Glob(os.DirFS(dir), "*/*")
-	if err == nil || len(entries) > 1 || len(left) > 0 {
-		f.t.Fatalf("restore %v: error %v, files %v, want an error and no files\n%s", flags, err, left, out)
+	left, _ := os.ReadDir(dir)
+	staged, stagedErr := os.ReadDir(filepath.Join(dir, "restore.unfinished"))
+	if err == nil || len(left) != 1 || stagedErr != nil || len(staged) > 0 {
+		f.t.Fatalf("restore %v: error %v, files %v, want an error and only an empty restore.unfinished\n%s", flags, err, left, out)
 	}
 	return out
 }

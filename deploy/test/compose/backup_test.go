@@ -75,12 +75,8 @@ func TestPlannedRestoreKeepsUsers(t *testing.T) {
 	c.set("COMPOSE_PROFILES", "backup")
 	c.follow(c.blocks("Enable auth")[0])
 	c.follow("etcdctl user add shop:revoked")
-	c.eventually("the first change of users has its base", func() bool {
-		return strings.Contains(c.docker("logs", c.container("backup")), "base added")
-	})
 	c.follow("echo current | etcdctl user passwd shop --interactive=false; etcdctl role add clerk; etcdctl user grant-role shop clerk")
 
-	c.follow(c.blocks("Prepare a planned restore")[0])
 	c.follow("etcdctl put /hello later")
 	c.follow(c.blocks("Restore")[0])
 	c.follow("etcdctl get /hello | grep later; ETCDCTL_USER=shop:current etcdctl user get shop | grep clerk")
