@@ -10,6 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
@@ -42,11 +43,18 @@ func (f *storeFlags) checkNothingLogged() error {
 	case err != nil:
 		return err
 	}
+	// A gateway revokes its lease when it stops, so a clean stop can leave that request in the log. A lease that
+	// stays in the snapshot expires after the restore.
+	killed := stored.Killed(f.dir, log)
+	var ignored []logpb.Command_Kind
+	if !killed {
+		ignored = []logpb.Command_Kind{logpb.Command_LEASE_REVOKE, logpb.Command_LEASE_EXPIRE, logpb.Command_LEASE_EXPIRE_V2}
+	}
 	logged := false
 	dir, err := f.findLog()
 	if err == nil {
 		err = consensusd.ReadLogAfterStore(dir, store, log, func(payload []byte) error {
-			lines, err := describeBatch(payload)
+			lines, err := describeBatch(payload, ignored...)
 			logged = logged || len(lines) > 0
 			return err
 		})
@@ -57,7 +65,7 @@ func (f *storeFlags) checkNothingLogged() error {
 	case errors.Is(err, consensusd.ErrIncomplete):
 		return fmt.Errorf("the store is older than the Raft log in %s, and cannot catch up from it. "+
 			"No snapshot was saved. Use the store of another member, or add --accept-loss to save this one", dir)
-	case err != nil && stored.Killed(f.dir, log):
+	case err != nil && killed:
 		return fmt.Errorf("the store was killed and may lack its latest writes, and the Raft log cannot be checked: %w. %s", err, remedy)
 	case err != nil && f.logDir != "":
 		return fmt.Errorf("check --log-dir: %w", err)

@@ -167,8 +167,9 @@ func TestStoreDoesNotFollowASecondBootstrap(t *testing.T) {
 
 		// The survivor still has the first history.
 		killAll(t, tg, append(lost, "consensusd-3")...)
+		killAll(t, tg, "stored-3")
 		mustQuartet(t, tg, "member", "recover", "--force-new-cluster", "--data-dir", thirdDir(tg))
-		restartAll(t, tg, "consensusd-3", "leased-3", "gatewayd-3")
+		restartAll(t, tg, "consensusd-3", "stored-3", "leased-3", "gatewayd-3")
 		wantValue(t, tg, all[2], "k", "first")
 	}, harness.Split)
 }
