@@ -36,9 +36,9 @@ func retainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "retain NAME|ID...",
 		Short: "Remove every member that is not named",
-		Long: `Removes every member that is not named, one at a time. Names that are not members are ignored.
-A member is removed only while at least one named member exists, and all named members are healthy
-voters that have caught up. The leader is removed last, after a named member has taken the leadership.
+		Long: `Removes every member that is not named, one at a time. A member is removed only while every name
+belongs to a healthy voter that has caught up, so a misspelled name removes nothing. The leader is
+removed last, after a named member has taken the leadership.
 
 If there is nothing to remove, the command succeeds at once, and with names even without a quorum.
 Otherwise it retries until --timeout. It can be repeated.
@@ -167,13 +167,13 @@ func (r *retainer) membersAt(ctx context.Context, endpoint string) (names []stri
 }
 
 // nextRemoval returns the member to remove now, or nil if all members are named. An error is a reason to wait.
+// A name without a member is such a reason, because it may be the misspelled name of a member that must stay.
 //
 // Unhealthy members go first, because the quorum may need the healthy ones. The leader goes last: it transfers
 // the leadership before its removal, and only named members are left to take it.
 func nextRemoval(c *gatewaypb.Cluster, names []string) (*gatewaypb.Member, error) {
 	var unhealthy, follower, leader *gatewaypb.Member
 	var wait error
-	named := 0
 	for _, m := range c.Members {
 		problem := diagnosis.MemberProblem(c, m)
 		if problem == "" && !diagnosis.IsVoter(m) {
@@ -181,7 +181,7 @@ func nextRemoval(c *gatewaypb.Cluster, names []string) (*gatewaypb.Member, error
 		}
 		switch {
 		case slices.Contains(names, m.Name), slices.Contains(names, m.Id):
-			if named++; problem != "" {
+			if problem != "" {
 				wait = fmt.Errorf("the member %q is not a healthy voter: it %s", m.Name, problem)
 			}
 		case m.Role == "leader":
@@ -192,11 +192,17 @@ func nextRemoval(c *gatewaypb.Cluster, names []string) (*gatewaypb.Member, error
 			follower = m
 		}
 	}
-	switch {
-	case named == 0:
-		return nil, fmt.Errorf("none of %q is a member; `quartet member list` shows the names", names)
-	case named < len(c.Members) && wait != nil:
+	next := cmp.Or(unhealthy, follower, leader)
+	if next == nil {
+		return nil, nil
+	}
+	for _, name := range names {
+		if !slices.ContainsFunc(c.Members, func(m *gatewaypb.Member) bool { return m.Name == name || m.Id == name }) {
+			return nil, fmt.Errorf("%q is not a member; correct the name or omit it (`quartet member list` shows the names)", name)
+		}
+	}
+	if wait != nil {
 		return nil, wait
 	}
-	return cmp.Or(unhealthy, follower, leader), nil
+	return next, nil
 }

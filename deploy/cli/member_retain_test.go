@@ -21,7 +21,9 @@ func TestNextRemoval(t *testing.T) {
 	}
 	for _, c := range []struct{ members, names, want string }{
 		{"follower cut", "follower cut future", ""},
-		{"leader follower other", "other future", "follower"},
+		{"leader follower other", "other", "follower"},
+		{"leader follower other", "leader follower othr", "wait"},
+		{"leader follower other", "follower a1", "other"},
 		{"leader follower cut other", "other", "cut"},
 		{"leader other", "other", "leader"},
 		{"leader follower", "leader a1", ""},
