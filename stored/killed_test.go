@@ -5,13 +5,14 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/quartet-kv/quartet/services/inproc"
 	"github.com/quartet-kv/quartet/stored"
 )
 
 func TestKillIsRememberedUntilTheStoreHasCaughtUp(t *testing.T) {
 	c, cfg, _ := stoppedStore(t, stored.EngineBadger)
 	runWithoutLog := func() {
-		s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric})
+		s, err := stored.New(cfg, stored.Deps{Dialer: inproc.NewFabric()})
 		must(t, err)
 		closeUnrun(s)
 	}
@@ -23,5 +24,12 @@ func TestKillIsRememberedUntilTheStoreHasCaughtUp(t *testing.T) {
 	runWithoutLog()
 	if !stored.Killed(cfg.DataDir, discard) {
 		t.Error("a start without the Raft log has made the store forget the kill")
+	}
+	r := c.start("restarted", cfg)
+	c.write(r.client)
+	c.revision(r.client)
+	r.stop()
+	if stored.Killed(cfg.DataDir, discard) {
+		t.Error("a store that has caught up and stopped cleanly still counts as killed")
 	}
 }
