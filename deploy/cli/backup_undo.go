@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -23,12 +22,8 @@ import (
 	"github.com/quartet-kv/quartet/stored"
 )
 
-const (
-	// undoSampleKeys is how many keys of the prefix an undo looks up in the backup before it writes.
-	undoSampleKeys = 16
-	remedyNoRevert = `check --into and --from, and that "quartet backup run" is running; ` +
-		`to write to this cluster anyway, run "quartet snapshot save" first, and add --force`
-)
+const remedyNoRevert = `check --into and --from, and that "quartet backup run" is running; ` +
+	`to write to this cluster anyway, run "quartet snapshot save" first, and add --force`
 
 var (
 	// undoFlags select the undo of a prefix.
@@ -125,7 +120,7 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 	if n == (undo.Counts{}) {
 		fmt.Fprintln(messages, "warning: neither the backup nor the cluster has a key with this prefix")
 	}
-	switch chain, err := o.awaitBackup(ctx, client, u, store, result); {
+	switch chain, err := o.awaitBackup(ctx, client, u, result); {
 	case err == nil:
 		fmt.Fprintf(out, "--chain=%d --to-revision=%d reverts this undo\n", chain, u.Before)
 	case o.undo.force:
@@ -148,8 +143,8 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 }
 
 // awaitBackup returns the chain that holds the cluster's state before the undo. Clusters with equal flags have equal IDs,
-// so it also compares the cluster's revision and a sample of the prefix with the backup. store holds the restored point.
-func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3.Client, u *undo.Undo, store *stored.Import, point backup.Restored) (int, error) {
+// so it also checks the cluster's revision, and that the backup has the newest versions that the undo replaces.
+func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3.Client, u *undo.Undo, point backup.Restored) (int, error) {
 	target, err := openBackup("--from", o.from)
 	if err != nil {
 		return 0, err
@@ -159,31 +154,38 @@ func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3
 		return 0, err
 	}
 	newest.Identities = o.identities
-	read, cancel := context.WithTimeout(ctx, askMax)
-	defer cancel()
-	sample, err := client.Get(read, o.undo.prefix, clientv3.WithPrefix(), clientv3.WithLimit(undoSampleKeys))
+	get := func(key string) (*clientv3.GetResponse, error) {
+		ctx, cancel := context.WithTimeout(ctx, askMax)
+		defer cancel()
+		return client.Get(ctx, key)
+	}
+	first, last := newest.Revisions()
+	now, err := get(o.undo.prefix)
 	if err != nil {
 		return 0, withRemedy(err)
 	}
-	first, last := newest.Revisions()
-	if sample.Header.Revision < last {
-		return 0, fmt.Errorf("the backup is of another cluster: it has revision %d, and the cluster is at revision %d", last, sample.Header.Revision)
+	if now.Header.Revision < last {
+		return 0, fmt.Errorf("the backup is of another cluster: it has revision %d, and the cluster is at revision %d", last, now.Header.Revision)
 	}
-	for _, kv := range sample.Kvs {
-		var saved *mvccpb.KeyValue
-		switch {
-		case kv.ModRevision <= point.Revision && point.Chain == newest.Chain():
-			saved, err = store.Get(kv.Key)
-		case first < kv.ModRevision && kv.ModRevision <= last:
-			saved, err = newest.Put(ctx, kv.Key, kv.ModRevision)
-		default:
-			continue // the version is too new for the backup, or only in a base that was not read
+	for _, kv := range u.Replaced {
+		foreign := fmt.Errorf("the backup is of another cluster: it lacks the cluster's key %q of revision %d", kv.Key, kv.ModRevision)
+		if kv.ModRevision <= point.Revision && point.Chain == newest.Chain() {
+			return 0, foreign // the backup's cluster had this version at the point, so it would need no undo
 		}
+		if kv.ModRevision <= first {
+			continue // the version is only in a base that was not read
+		}
+		saved, err := newest.Put(ctx, kv.Key, kv.ModRevision)
 		if err != nil {
 			return 0, err
 		}
-		if saved.GetModRevision() != kv.ModRevision || !bytes.Equal(saved.Value, kv.Value) {
-			return 0, fmt.Errorf("the backup is of another cluster: it lacks the cluster's key %q of revision %d", kv.Key, kv.ModRevision)
+		live, err := get(string(kv.Key))
+		if err != nil {
+			return 0, withRemedy(err)
+		}
+		unchanged := len(live.Kvs) > 0 && live.Kvs[0].ModRevision == kv.ModRevision
+		if saved == nil || unchanged && !bytes.Equal(saved.Value, live.Kvs[0].Value) {
+			return 0, foreign
 		}
 	}
 	return newest.ChainNumber(), nil

@@ -7,20 +7,26 @@ package undo
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/gob"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// failedKeysMax is the number of failed keys at which an undo stops.
-const failedKeysMax = 10000
+const (
+	// failedKeysMax is the number of failed keys at which an undo stops.
+	failedKeysMax = 10000
+	// replacedKeysMax is the length of Undo.Replaced.
+	replacedKeysMax = 16
+)
 
 // State calls f with every key of the earlier state, in key order, and returns the first error of f.
 type State func(f func(*mvccpb.KeyValue) error) error
@@ -40,6 +46,8 @@ type Undo struct {
 	Cluster uint64
 	// Skipped counts the keys whose lease no longer exists.
 	Skipped int64
+	// Replaced holds the newest versions that the plan overwrites or deletes, with only their keys and revisions.
+	Replaced []*mvccpb.KeyValue
 
 	client    *clientv3.Client
 	prefix    string
@@ -113,6 +121,11 @@ func (u *Undo) Plan(ctx context.Context, state State, tempDir string) (n Counts,
 		}
 		if err := u.list(c); err != nil || c.Action == skip {
 			return err
+		}
+		if c.ModRevision != 0 {
+			u.Replaced = append(u.Replaced, &mvccpb.KeyValue{Key: []byte(c.Key), ModRevision: c.ModRevision})
+			slices.SortFunc(u.Replaced, func(a, b *mvccpb.KeyValue) int { return cmp.Compare(b.ModRevision, a.ModRevision) })
+			u.Replaced = u.Replaced[:min(len(u.Replaced), replacedKeysMax)]
 		}
 		return encoder.Encode(c)
 	})

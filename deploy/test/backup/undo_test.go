@@ -109,6 +109,34 @@ func TestUndoRefusesAnotherCluster(t *testing.T) {
 	})
 }
 
+// The twin has the backup's ID and revision, and shares all but its last write.
+func TestUndoRefusesATwinCluster(t *testing.T) {
+	onEachSource(t, func(f *fixture) {
+		fill := func(last string) {
+			client := f.connect(f.source, "", "")
+			for i := range 40 {
+				f.ok(client.Put(f.ctx, fmt.Sprintf("/p/%02d", i), "shared"))
+			}
+			f.ok(client.Put(f.ctx, last, "only here"))
+		}
+		f.startBackup()
+		f.catchUp()
+		fill("/p/x")
+		f.catchUp()
+		f.stopBackup()
+		f.must(f.source.Kill(f.ctx, "m1"))
+		f.must(os.RemoveAll(f.source.DataDir("m1")))
+		f.must(f.source.Launch(f.ctx))
+		fill("/p/y")
+		for _, point := range []int64{2, 42} {
+			out, err := f.try(f.program, "backup", "restore", "--from", f.target, "--prefix=/p/", toRevision(point), "--into", f.source.Endpoints()[0])
+			if err == nil || !strings.Contains(out, `key "/p/y" of revision 42`) {
+				f.t.Fatalf("the undo to revision %d ended with %v:\n%s", point, err, out)
+			}
+		}
+	})
+}
+
 func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
 	onEachSource(t, func(f *fixture) {
 		leases := map[string]clientv3.LeaseID{}
