@@ -18,10 +18,14 @@ const (
 func checkWhole(text []byte) error {
 	text = bytes.TrimRight(text, " \n\ufffd") // half a character of UTF-16 is decoded as U+FFFD
 	var number, begun, ended int              // line numbers; an export is open if begun > ended
-	var line string
+	var line, indent string
 	for raw := range bytes.Lines(text) {
 		number++
 		line = strings.TrimRight(string(raw), " \t\n")
+		if number == 1 { // a file may be indented as a whole
+			indent = line[:len(line)-len(strings.TrimLeft(line, " "))]
+		}
+		line = strings.TrimPrefix(line, indent)
 		switch {
 		case line == Incomplete:
 			return errors.New("the export that wrote this file has failed, so keys are missing; repeat the export")
@@ -39,14 +43,14 @@ func checkWhole(text []byte) error {
 	if begun > ended {
 		return cutError(begun)
 	}
-	// A lone "#" after other lines is a typed comment.
-	if line != "" && strings.HasPrefix(Begin, line) && (line != "#" || number == ended+1) {
+	// After typed lines, a short comment is more likely typed than cut.
+	if line != "" && strings.HasPrefix(Begin, line) && (number == ended+1 || len(line) > len("# Start of a Quartet")) {
 		return cutError(number)
 	}
 	return nil
 }
 
 func cutError(begun int) error {
-	return fmt.Errorf("line %d begins an export that is cut off, for example by a full disk; repeat the export, "+
-		"or delete line %d to accept the file as it is", begun, begun)
+	return fmt.Errorf("line %d begins an export that is cut off, for example by a full disk, because the line %q is missing; "+
+		"repeat the export, or add that line if you have removed it", begun, End)
 }

@@ -46,11 +46,24 @@ func TestCutExportIsRefused(t *testing.T) {
 	}
 }
 
+func TestIndentedExportMustBeWhole(t *testing.T) {
+	cut := "  " + Begin + "\n  /d: z\n"
+	_, err := Read(strings.NewReader(cut))
+	if err == nil || !strings.Contains(err.Error(), End) {
+		t.Errorf("got %v, want an error that names the missing line", err)
+	}
+	if got := mustRead(t, cut+"  "+End+"\n"); got["/d"] != "z" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestEditedExportIsAccepted(t *testing.T) {
 	for text, want := range map[string]map[string]string{
-		secondExport:               {"/d": "z"},
-		Begin + "\n" + End:         {},
-		firstExport + secondExport: {"/a": "é 1", "/b": "x\ny\n", "/c": "", "/d": "z"},
+		secondExport:                  {"/d": "z"},
+		"/a:\n#note\n/b:\n  # note\n": {"/a": "", "/b": ""},
+		"/a: 1\n# Start\n":            {"/a": "1"},
+		Begin + "\n" + End:            {},
+		firstExport + secondExport:    {"/a": "é 1", "/b": "x\ny\n", "/c": "", "/d": "z"},
 		"# mine\n/a: 1\n" + secondExport + "/e: 2\n# note": {"/a": "1", "/d": "z", "/e": "2"},
 		strings.Replace(secondExport, "/d: z", "/e: 2", 1): {"/e": "2"},
 		strings.TrimPrefix(secondExport, Begin):            {"/d": "z"},

@@ -45,10 +45,23 @@ func parseYAML(text []byte) (file File, err error) {
 			if err != nil {
 				return file, err
 			}
+			if losesNextLine(pair[0], pair[1], lines) {
+				return file, e.errorf(`has an indented line below it that YAML would drop as a comment; put "|" after the colon, or write a comment as "# text"`)
+			}
 			file.Entries = append(file.Entries, e)
 		}
 	}
 	return file, nil
+}
+
+// losesNextLine reports whether an empty value is followed by an indented line such as "#ccc", which was meant as the value.
+func losesNextLine(key, value *yaml.Node, lines []string) bool {
+	if value.Style != 0 || value.Value != "" || key.Line >= len(lines) {
+		return false
+	}
+	next := lines[key.Line]
+	text := strings.TrimLeft(next, " \t")
+	return len(next)-len(text) >= key.Column && strings.HasPrefix(text, "#") && !clearComment.MatchString(text)
 }
 
 // restoreBareTag marks a node that begins with the tag "!". The library removes that tag without a trace.
@@ -111,7 +124,7 @@ func yamlEntry(key, value *yaml.Node, explicit bool) (e Entry, err error) {
 	case err != nil:
 		return e, e.errorf("has a value that is %v", err)
 	case plain && comment != "" && !clearComment.MatchString(comment):
-		return e, e.errorf(`has a value that is a comment from "#" on; put single quotes around the value, or write the comment as "# text"`)
+		return e, e.errorf(`has a value that YAML would end at "#"; put single quotes around the value, or write a comment as "# text"`)
 	case plain && !explicit && value.Line > key.Line && strings.Contains(e.Value, " "):
 		return e, e.errorf(`has text on later lines, which YAML would join; put "|" after the colon to keep the lines`)
 	case e.Value == "" && value.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0:
