@@ -172,7 +172,7 @@ func TestRepairRefusesAStoreThatDoesNotFit(t *testing.T) {
 	m.markLost()
 	foreign := m.store.describe()
 	foreign.ClusterId = 1
-	for want, store := range map[string]*consensuspb.DeliverStart{"store snapshot --accept-loss": old, "different history": foreign, "no store": {}} {
+	for want, store := range map[string]*consensuspb.DeliverStart{"store snapshot --accept-loss": old, "different history": foreign, "lacks entries that the log no longer has": {}} {
 		_, err := consensusd.RepairLogWithStore(m.cfg.DataDir, store, discard, nil)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the repair returned %v, want %q", err, want)

@@ -175,7 +175,7 @@ func repair(l *raftlog.Log, marker *bootstrap.Marker, damage error, store *conse
 	switch {
 	case err != nil:
 		return r, err
-	case lost && store.GetAfter() == nil:
+	case lost && store == nil:
 		return r, errors.New("the log has lost entries, and there is no store to recover from; check the store's directory")
 	case f == otherHistory && !replaced:
 		return r, errOtherHistory

@@ -140,6 +140,9 @@ func findStore(dataDir, storeDir string) (string, error) {
 	switch {
 	case storeDir != "" && !isDir(storeDir):
 		return "", fmt.Errorf("--store-dir=%s is not a directory", storeDir)
+	case storeDir != "" && stored.DirLayout().Check(storeDir) != nil:
+		return "", fmt.Errorf("--store-dir=%s holds no store, but other files; specify the --data-dir of the member's stored, "+
+			"or an empty directory if the store is lost", storeDir)
 	case storeDir != "":
 		return storeDir, nil
 	case consensusDir(dataDir) != dataDir, isDir(inside):

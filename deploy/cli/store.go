@@ -71,8 +71,9 @@ func storeSnapshot() *cobra.Command {
 		Use:   "snapshot FILE",
 		Short: "Save a snapshot of a stopped store to a file",
 		Long: `Saves a snapshot in etcd's format from a member that can no longer be started. The command fails if
-the member's Raft log has writes that the store lacks, as it can after a kill. It also fails if the
-store was killed and the log cannot be checked. With separate daemons, set --log-dir.`,
+the member's Raft log has writes that the store lacks, as it can after a kill. It also fails if that
+log cannot be read, or if the store was killed and no log is found.
+With separate daemons, set --log-dir.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !acceptLoss {

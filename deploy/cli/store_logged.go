@@ -30,8 +30,8 @@ func (f *storeFlags) findLog() (string, error) {
 	return dir, err
 }
 
-// checkNothingLogged returns an error if a copy of the store would lack writes that are in the member's Raft log. A store
-// that has stopped cleanly needs no log, but a killed store does.
+// checkNothingLogged returns an error if a copy of the store would lack writes that are in the member's Raft log. A log
+// that exists must be readable. A store that has stopped cleanly needs no log, but a killed store does.
 func (f *storeFlags) checkNothingLogged() error {
 	const remedy = "No snapshot was saved. To include the latest writes, start the member, let it catch up, and stop it cleanly; " +
 		"without a quorum, first run quartet member recover or quartet log repair. To save the store without these writes, add --accept-loss"
@@ -52,23 +52,27 @@ func (f *storeFlags) checkNothingLogged() error {
 	}
 	logged := false
 	dir, err := f.findLog()
-	if err == nil {
-		err = consensusd.ReadLogAfterStore(dir, store, log, func(payload []byte) error {
-			lines, err := describeBatch(payload, ignored...)
-			logged = logged || len(lines) > 0
-			return err
-		})
+	switch {
+	case err != nil && killed:
+		return fmt.Errorf("the store was killed and may lack its latest writes: %w. %s", err, remedy)
+	case err != nil && f.logDir != "":
+		return fmt.Errorf("check --log-dir: %w", err)
+	case err != nil:
+		return nil
 	}
+	err = consensusd.ReadLogAfterStore(dir, store, log, func(payload []byte) error {
+		lines, err := describeBatch(payload, ignored...)
+		logged = logged || len(lines) > 0
+		return err
+	})
 	switch {
 	case logged:
 		return fmt.Errorf("the store lacks writes that are in the Raft log in %s. %s", dir, remedy)
 	case errors.Is(err, consensusd.ErrIncomplete):
 		return fmt.Errorf("the store is older than the Raft log in %s, and cannot catch up from it. "+
 			"No snapshot was saved. Use the store of another member, or add --accept-loss to save this one", dir)
-	case err != nil && killed:
-		return fmt.Errorf("the store was killed and may lack its latest writes, and the Raft log cannot be checked: %w. %s", err, remedy)
-	case err != nil && f.logDir != "":
-		return fmt.Errorf("check --log-dir: %w", err)
+	case err != nil:
+		return fmt.Errorf("the store may lack its latest writes, and the Raft log cannot be checked: %w. %s", err, remedy)
 	}
 	return nil
 }

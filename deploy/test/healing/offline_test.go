@@ -1,6 +1,7 @@
 package healing
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -71,6 +72,15 @@ func TestStoreSnapshotOmitsNoLoggedWrite(t *testing.T) {
 	f.must(os.Rename(store, separate))
 	snapshot(false, "saved", "--data-dir", separate)
 	snapshot(true, "holds no Raft log", "--data-dir", separate, "--log-dir", f.Dir())
+
+	// Release 0.9.0 records no kill, so a log that cannot be read may hold writes.
+	f.must(os.Rename(separate, store))
+	segments, err := filepath.Glob(filepath.Join(m.path("consensus"), "*.seg"))
+	f.must(errors.Join(err, expect(len(segments) > 0, "the log has no segment")))
+	for _, segment := range segments {
+		f.must(os.WriteFile(segment, []byte("corrupt"), 0o600))
+	}
+	snapshot(true, "the Raft log cannot be checked", "--data-dir", store)
 }
 
 func TestRecoveryOfSeparateDirectoriesKeepsLoggedWrites(t *testing.T) {
@@ -83,6 +93,7 @@ func TestRecoveryOfSeparateDirectoriesKeepsLoggedWrites(t *testing.T) {
 	for _, command := range [][]string{{"member", "recover", force}, {"log", "repair", "--accept-loss"}} {
 		f.requireOutput(true, "set --store-dir", append(command, "--data-dir", log)...)
 		f.requireOutput(true, "is not a directory", append(command, "--data-dir", log, "--store-dir", store+"-typo")...)
+		f.requireOutput(true, "holds no store, but other files", append(command, "--data-dir", log, "--store-dir", f.Dir())...)
 	}
 	f.requireOutput(true, "quartet log repair", "member", "recover", force, "--data-dir", log, "--store-dir", store)
 	f.requireOutput(false, "kept all entries", "log", "repair", "--accept-loss", "--data-dir", log, "--store-dir", store)
@@ -92,4 +103,14 @@ func TestRecoveryOfSeparateDirectoriesKeepsLoggedWrites(t *testing.T) {
 	m.awaitValue(current)
 	// The position of a running store is unknown.
 	f.requireOutput(true, "must be stopped", "member", "recover", force, "--data-dir", f.Dir(), "--store-dir", m.path("store"))
+}
+
+func TestRepairWithoutAStoreKeepsAWholeLog(t *testing.T) {
+	tier.Slow.Require(t)
+	f, m := killedWithLoggedWrite(t, func(*fixture) []string { return nil })
+	f.must(os.RemoveAll(m.path("store")))
+	f.must(os.WriteFile(m.path("consensus/BEGUN"), []byte("lost"), 0o600))
+	f.requireOutput(false, "kept all entries", "log", "repair", "--accept-loss", "--data-dir", m.dir)
+	m.start()
+	m.awaitValue(current)
 }
