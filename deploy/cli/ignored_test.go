@@ -42,6 +42,7 @@ func TestIgnoredInputIsNamed(t *testing.T) {
 		{args: up, env: "ETCD_DATA_DIR=data", want: "use QUARTET_UP_DATA_DIR"},
 		{args: up, env: "QUARTET_STORED_QUOTA_BYTES=1GiB", want: "QUARTET_STORED_QUOTA_BYTES is ignored"},
 		{args: up + "--split --tls", env: "QUARTET_STORED_QUOTA_BYTES=1GiB"},
+		{args: up + "--split", env: "QUARTET_MEMBER_ROOT_PASSWORD=hunter2", want: "QUARTET_MEMBER_ROOT_PASSWORD is ignored"},
 		{args: up + "--tls", want: "--tls is ignored without --split"},
 		{args: up, file: "stored: {quota-bytes: 1GiB}", want: "stored.quota-bytes"},
 		{args: stored, env: kubernetes + " QUARTET_GATEWAYD_ROOT_PASSWORD=hunter2 QUARTET_UP_SPLIT=true", file: "gatewayd: {name: a}"},

@@ -26,7 +26,12 @@ const (
 )
 
 // imageDirs matches the data directories that are usual in the images and packages of etcd and Quartet.
-var imageDirs = []string{"/*.etcd", "/data", "/data/*.etcd", "/etcd-data", "/var/lib/etcd", "/var/lib/etcd/default", "/var/lib/etcd/*.etcd"}
+var imageDirs = []string{
+	"/*.etcd", "/data", "/data/*.etcd", "/etcd-data", "/var/lib/etcd", "/var/lib/etcd/default", "/var/lib/etcd/*.etcd", "/bitnami", "/bitnami/etcd",
+}
+
+// dataDirVariables may have been meant to set a member's data directory. Only the first does so, and not beside --config-file.
+var dataDirVariables = []string{"ETCD_DATA_DIR", "QUARTET_DATA_DIR", "QUARTET_MEMBER_DATA_DIR"}
 
 // host describes where the process runs.
 type host struct {
@@ -77,7 +82,7 @@ func (c *Config) CheckDefaultDataDir() error {
 	}
 	dir, _ := filepath.Abs(c.DataDir) // empty after an error
 	return fmt.Errorf("no data directory is set, and the default %s would ignore the data in %s: "+
-		"set --data-dir or ETCD_DATA_DIR to the directory that this member is to use", cmp.Or(dir, c.DataDir), other)
+		"set --data-dir or ETCD_DATA_DIR, or data-dir in a configuration file, to the directory that this member is to use", cmp.Or(dir, c.DataDir), other)
 }
 
 // otherData returns a directory whose data a member would overlook in its default directory dir, or "". The members of a
@@ -87,7 +92,15 @@ func (h host) otherData(dir string, alone bool) string {
 	if h.bitnami && dir != volume && holdsData(volume) {
 		return volume
 	}
-	if !h.image || holdsData(dir) {
+	if holdsData(dir) {
+		return ""
+	}
+	for _, variable := range dataDirVariables {
+		if other := os.Getenv(variable); other != "" && holdsData(other) {
+			return other
+		}
+	}
+	if !h.image {
 		return ""
 	}
 	for _, pattern := range imageDirs {

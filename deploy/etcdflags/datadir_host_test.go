@@ -14,6 +14,7 @@ func TestDefaultDataDirectoryOverlooksNoData(t *testing.T) {
 		host        host
 		data        string // the directories with data
 		inCluster   bool
+		variable    string // is set to the directory with data
 		want, other string
 	}{
 		"Bitnami's volume":         {host: bitnami, data: volume, want: volume},
@@ -26,6 +27,9 @@ func TestDefaultDataDirectoryOverlooksNoData(t *testing.T) {
 		"a volume for --data-dir":  {host: image, data: "etcd-data", want: own, other: "etcd-data"},
 		"another name":             {host: image, data: "var/lib/etcd/m2.etcd", want: own, other: "var/lib/etcd/m2.etcd"},
 		"a volume shared by peers": {host: image, data: "var/lib/etcd/m2.etcd", inCluster: true, want: own},
+		"above Bitnami's default":  {host: host{image: true, bitnami: true}, data: "bitnami/etcd", want: volume, other: "bitnami/etcd"},
+		"an ignored variable":      {data: "srv", variable: "QUARTET_MEMBER_DATA_DIR", want: own, other: "srv"},
+		"a variable beside a file": {data: "srv", variable: "ETCD_DATA_DIR", want: own, other: "srv"},
 		"own data beside others":   {host: image, data: own + " m1.etcd", want: own},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -43,6 +47,9 @@ func TestDefaultDataDirectoryOverlooksNoData(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Chdir(work)
+			if c.variable != "" {
+				t.Setenv(c.variable, filepath.Join(root, c.data))
+			}
 			c.host.root = root
 			dir := c.host.defaultDataDir("m1")
 			other := strings.TrimPrefix(c.host.otherData(dir, !c.inCluster), root+"/")

@@ -76,7 +76,9 @@ func (s *Source) ignoredVariables() []string {
 	prefix := VariableName("QUARTET_"+s.command, "_")
 	env := Variables(os.Environ(), "")
 	if split := s.fs.Lookup("split"); split == nil || split.Value.String() == "true" {
-		maps.DeleteFunc(env, func(name, _ string) bool { return serverPrefix.MatchString(name) && !strings.HasPrefix(name, prefix) })
+		maps.DeleteFunc(env, func(name, _ string) bool {
+			return serverPrefix.MatchString(name) && !strings.HasPrefix(name, prefix) && !strings.HasPrefix(name, "QUARTET_MEMBER_")
+		})
 	}
 	return IgnoredVariables(env, VariableNames(s.fs, prefix))
 }

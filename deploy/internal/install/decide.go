@@ -80,8 +80,8 @@ func Decide(s State, c Config) (Action, error) {
 		return Open, nil // the member can join its peers, and forms no empty cluster
 	case s.Original != "" && s.Foreign != nil && s.Etcd.Transaction == 0:
 		return "", fmt.Errorf("%s has no store and no Raft log, and %s holds etcd's data without the writes since the import. "+
-			"Replace the member or restore a backup. To import that data again, copy its files back. "+
-			"To start a new member, empty the data directory (%w)", dir, s.Original, s.Foreign)
+			"Replace the member, or move the data directory away and restore a backup. To import that data again, copy its files back (%w)",
+			dir, s.Original, s.Foreign)
 	case s.Foreign != nil:
 		return "", s.Foreign
 	}
