@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,12 +127,18 @@ func (o *backupRestoreOptions) validate(fs *pflag.FlagSet) (err error) {
 	return nil
 }
 
+// run restores a point into data directories, or into the snapshot file of --output.
 func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, messages io.Writer) error {
-	dirs, targets, err := o.resolve(fs)
-	if err == nil {
-		err = o.validate(fs)
+	invalid := o.validate(fs)
+	if invalid == nil && o.from == "" {
+		_, invalid = openBackup("--from", o.from)
 	}
-	if err != nil {
+	// An invalid command line reserves only a directory that it names.
+	if invalid != nil && !slices.ContainsFunc([]string{"data-dir", "store-dir", "name"}, fs.Changed) {
+		return invalid
+	}
+	dirs, targets, err := o.resolve(fs)
+	if err = cmp.Or(invalid, err); err != nil {
 		return err
 	}
 	if o.Seed != nil && len(o.Seed.Members) > 1 && o.point.Revision == 0 && o.point.Time.IsZero() {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"io"
 	"os"
 	"strings"
@@ -15,7 +16,14 @@ func TestBackupRefusesBadInputAndWritesNoData(t *testing.T) {
 		t.Fatal(err)
 	}
 	const members = " --name a --initial-cluster a=http://localhost:2380,b=http://localhost:2381"
+	// A failed restore leaves an empty work directory, which keeps a member from starting empty.
+	reserved := map[string]string{
+		"restore --from full": "quartet-data", "restore --from b --identity-file x": "quartet-data",
+		"restore --from b" + members: "a.etcd", "restore --data-dir d": "d",
+	}
 	for line, want := range map[string]string{
+		"restore":                            "--from is required",
+		"restore --data-dir d":               "--from is required",
 		"run":                                "--to is required",
 		"run --to ftp://x":                   "--to: ",
 		"run --to b --flush-interval 0":      "--flush-interval",
@@ -50,10 +58,9 @@ func TestBackupRefusesBadInputAndWritesNoData(t *testing.T) {
 		if err := root.Execute(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want one with %q", line, err, want)
 		}
-		// A failed restore leaves only an empty work directory, which keeps a member from starting empty.
-		for _, dir := range []string{"quartet-data", "a.etcd"} {
-			if os.Remove(dir+"/restore.unfinished") == nil {
-				_ = os.Remove(dir) // the check below reports a failure
+		if dir := reserved[line]; dir != "" {
+			if err := errors.Join(os.Remove(dir+"/restore.unfinished"), os.Remove(dir)); err != nil {
+				t.Errorf("%s: %v", line, err)
 			}
 		}
 		if entries, _ := os.ReadDir("."); len(entries) != 1 {

@@ -30,7 +30,7 @@ func checkDefaultEndpoint(cmd *cobra.Command, args []string) error {
 	if etcdctl == "" || !usesDefaultEndpoint(cmd, args) || slices.ContainsFunc(strings.Split(etcdctl, ","), isDefaultEndpoint) {
 		return nil
 	}
-	problem := "ETCDCTL_ENDPOINTS names another address than " + defaultEndpoint + ", but only etcdctl reads it; " +
+	problem := "ETCDCTL_ENDPOINTS names another address than " + defaultEndpoint + ", and only etcdctl reads that variable; " +
 		"choose the cluster with --endpoints or QUARTET_ENDPOINTS"
 	dryRun, _ := cmd.Flags().GetBool("dry-run") // false if the command has no such flag
 	if dryRun || slices.Contains(readingCommands, strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")) {

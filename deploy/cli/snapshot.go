@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"slices"
 	"text/tabwriter"
 
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/snapshot"
 
@@ -52,15 +54,16 @@ uses the first endpoint that can confirm this with a quorum, and fails if there 
 					fmt.Fprintln(cmd.OutOrStdout(), "Snapshot saved at", args[0])
 					return nil
 				}
-				if _, local := errors.AsType[*fs.PathError](err); local {
+				if isFinal(err) {
 					return err
 				}
 				failures = append(failures, fmt.Errorf("%s: %w", endpoint, withRemedy(err)))
 			}
-			if acceptStale {
-				return errors.Join(append(failures, errNoSnapshot)...)
+			advice := errNoSnapshot
+			if errors.Is(errors.Join(failures...), errUnconfirmed) {
+				advice = errNoCurrentSnapshot
 			}
-			return errors.Join(append(failures, errNoCurrentSnapshot)...)
+			return errors.Join(append(failures, advice)...)
 		},
 	}
 	flags = addClientFlags(cmd.Flags())
@@ -68,7 +71,16 @@ uses the first endpoint that can confirm this with a quorum, and fails if there 
 	return cmd
 }
 
+// isFinal reports whether every other endpoint would fail too, because the cause is the local file or the login.
+func isFinal(err error) bool {
+	_, path := errors.AsType[*fs.PathError](err)
+	_, link := errors.AsType[*os.LinkError](err)
+	err = rpctypes.Error(err)
+	return path || link || errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, rpctypes.ErrPermissionDenied)
+}
+
 var (
+	errUnconfirmed       = errors.New("the endpoint cannot confirm with a quorum that its data is current")
 	errNoCurrentSnapshot = errors.New("no endpoint has sent a snapshot with every acknowledged write; " +
 		"to rescue the data of a member without a quorum, add --accept-stale")
 	errNoSnapshot = errors.New("no endpoint has sent a snapshot; if a member runs without a quorum, which a login with a password needs, " +
@@ -93,8 +105,10 @@ func saveSnapshot(ctx context.Context, c clientv3.Config, endpoint, path string,
 		// store, but it waits for its member's store before a snapshot, and fails instead if the required leader is lost.
 		read, cancel := context.WithTimeout(ctx, askMax)
 		defer cancel()
-		if _, err := client.Get(read, "\x00", clientv3.WithCountOnly()); err != nil {
+		if _, err := client.Get(read, "\x00", clientv3.WithCountOnly()); isFinal(err) {
 			return err
+		} else if err != nil {
+			return explainedError{errUnconfirmed.Error() + ": " + withRemedy(err).Error(), errUnconfirmed}
 		}
 		ctx = clientv3.WithRequireLeader(ctx)
 	}

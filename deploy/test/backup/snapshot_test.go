@@ -51,6 +51,9 @@ func TestSnapshotSaveSkipsACutOffMember(t *testing.T) {
 	if out, err := save(endpoints[:1]); err == nil || !strings.Contains(out, "--accept-stale") {
 		f.t.Fatalf("the command ended with %v:\n%s", err, out)
 	}
+	if out, err := save([]string{f.freeAddress()}); err == nil || strings.Contains(out, "--accept-stale") {
+		f.t.Fatalf("at a closed port, the command ended with %v:\n%s", err, out)
+	}
 	if out, err := save(endpoints); err != nil || !holds("written-late") {
 		f.t.Fatalf("the snapshot lacks an acknowledged write: %v\n%s", err, out)
 	}
