@@ -1,6 +1,8 @@
 package stored
 
 import (
+	"cmp"
+
 	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 )
@@ -12,4 +14,18 @@ func AuthSnapshot(state []byte) ([]byte, error) {
 		return nil, err
 	}
 	return etcdfile.EncodeAuth(s)
+}
+
+// ExtractAuth is AuthSnapshot for the users and roles of a snapshot file.
+func ExtractAuth(snapshotFile string) ([]byte, error) {
+	f, err := etcdfile.Open(snapshotFile, false, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	s, err := f.AuthState()
+	if err != nil {
+		return nil, err
+	}
+	return etcdfile.EncodeAuth(cmp.Or(s, auth.New()))
 }

@@ -158,8 +158,7 @@ process may continue to run. Without --identity-file, encrypted files are checke
 			case v.Undecrypted:
 				fmt.Fprintln(cmd.OutOrStdout(), "encrypted files were checked by their checksums; --identity-file also decrypts them")
 			}
-			// Verify has checked the auth files. A change that only waits for its base is no fault of the backup.
-			plan, err := backup.NewPlan(ctx, target, backup.Point{AcceptOldUsers: true})
+			plan, err := backup.NewPlan(ctx, target, backup.Point{})
 			if err == nil {
 				plan.Identities = identities
 				err = restore.Backup{Options: restore.DefaultOptions()}.Check(ctx, plan, tempDir)

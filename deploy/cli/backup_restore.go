@@ -41,7 +41,7 @@ func backupRestore() *cobra.Command {
 command restores the newest revision. If the newest chain does not continue an older one, the command
 lists these chains and requires --chain. The flags for the directories and the membership are those of
 "quartet snapshot restore".
-Users and roles are at most 10 seconds older than the keys. If the backup lacks them, the command fails.
+Users and roles are at most 10 seconds older than the keys.
 
 Without --bump-revision, the command adds as many billions to the revision as are needed to exceed
 every chain, every earlier restore and the data of --replace. It records the result in the backup.
@@ -76,8 +76,7 @@ or move the directory's entry restore.unfinished away.`,
 	fs.Int64Var(&o.point.Revision, "to-revision", 0, "revision to restore; the default is the newest revision")
 	fs.StringVar(&o.toTime, "to-time", "", "restore the revisions that had reached the backup at this time, in RFC 3339 format")
 	fs.StringVar(&o.point.Chain, "chain", "", "name or number of the chain to restore from; the default is the chain that holds the point")
-	fs.BoolVar(&o.point.AcceptEarlier, "accept-earlier", false, "restore an earlier revision if a file is corrupt or missing, or if the backup ends before the point")
-	fs.BoolVar(&o.point.AcceptOldUsers, "accept-old-users", false, "restore the users and roles of the base if the backup lacks a later change; revoked passwords may work again")
+	fs.BoolVar(&o.point.AcceptEarlier, "accept-earlier", false, "restore an earlier revision, or earlier users and roles, if a file is corrupt or missing, or if the backup ends before the point")
 	fs.StringVar(&o.output, "output", "", "snapshot file to create in place of a data directory")
 	fs.StringVar(&o.tempDir, "temp-dir", "", "directory for temporary files; the default is the data directory, the directory of --output, or with --into $TMPDIR or /tmp")
 	fs.StringVar(&o.identityFile, "identity-file", "", identityFileUsage)
@@ -172,7 +171,7 @@ func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, 
 		fmt.Fprintf(out, "restored %s to revision %d of %s\n", dir, result.Revision, backup.FormatTime(result.Time))
 	}
 	fmt.Fprintf(out, "chain: %s\nbase: %s\n", result.Chain, filepath.Base(result.Base))
-	fmt.Fprintf(out, "users and roles: as of %s\n", backup.FormatTime(result.AuthTime))
+	fmt.Fprintf(out, "users and roles: as of %s; the backup holds no later change up to the restored point\n", backup.FormatTime(result.AuthTime))
 	if job.Store.Bump > 0 {
 		fmt.Fprintf(out, "the revision is bumped to %d\n", result.Revision+job.Store.Bump)
 	}

@@ -55,7 +55,7 @@ command continues where it stopped. If the source has compacted the next revisio
 is another cluster, the command logs an error and begins a new chain.
 
 The command checks the users and roles every 10 seconds, and saves them if they have changed. For etcd,
-that takes a new base. With auth enabled, the command needs the root role.
+it must download a snapshot first. With auth enabled, the command needs the root role.
 
 One process writes to a target, and a second process is refused. After a process was killed, the
 next process waits 10 seconds before it takes the target over.`,

@@ -3,6 +3,7 @@ package backup
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -23,8 +24,8 @@ func (f *fixture) wantAuth(target *memoryTarget, point Point, want string) {
 	}
 }
 
-// The users change every few seconds, also during slow bases and while no writer runs. Every state of the target is one
-// that the loss of the cluster could leave.
+// The users change every few seconds, also during slow downloads and while no writer runs. Every state of the target is
+// one that the loss of the cluster could leave.
 func TestUsersAreNeverOlderThanTheKeys(t *testing.T) {
 	for _, exportsAuth := range []bool{true, false} {
 		simulate(t, func(f *fixture) {
@@ -51,15 +52,11 @@ func TestUsersAreNeverOlderThanTheKeys(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			time.Sleep(2 * time.Minute)
+			time.Sleep(3 * time.Minute)
 			f.must(stop())
-			refused := 0
 			check := func(target *memoryTarget, point Point) {
 				got, _, err := f.restore(target, point)
-				if err != nil && !exportsAuth {
-					f.wantError(err, "--accept-old-users")
-					refused++
-				} else if f.must(err); got.Auth < oldest[got.Rev] {
+				if f.must(err); got.Auth < oldest[got.Rev] {
 					f.Fatalf("revision %d has the users %q, want at least %q", got.Rev, got.Auth, oldest[got.Rev])
 				}
 			}
@@ -76,15 +73,57 @@ func TestUsersAreNeverOlderThanTheKeys(t *testing.T) {
 					}
 				}
 			}
-			if !exportsAuth && refused == 0 {
-				f.Error("no restore fell between a change and its base")
-			}
 			f.wantAuth(f.target, Point{}, "196")
 			if r := f.wantComplete(); len(f.target.names("")) != 2+r.Bases+int(r.Files) {
 				f.Errorf("pruning left files outside %+v: %v", r, f.target.names(""))
 			}
 		})
 	}
+}
+
+func TestStopSavesTheUsersOfEtcd(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.source.snapshotDelay = 3 * time.Second
+		stop := f.start()
+		f.load(20)
+		f.setAuth("just before the stop")
+		f.must(stop())
+		f.wantAuth(f.target, Point{}, "just before the stop")
+	})
+}
+
+// Each download takes longer than the interval of the checks and than the lock's timeout, and the users never rest.
+func TestLargeEtcdWithChangingUsers(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		const download = time.Minute
+		stop := f.start()
+		f.source.with(func() { f.source.snapshotDelay = download })
+		var earlier int64
+		for i := range 300 {
+			f.setAuth(fmt.Sprintf("%03d", i))
+			for range 100 { // a download's revisions fill several batches
+				f.source.write()
+			}
+			if time.Sleep(time.Second); i == 170 {
+				earlier = f.source.revision()
+			}
+		}
+		second := NewWriter(f.config, f.source, f.target, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
+		if err := second.Run(f.Context()); !errors.Is(err, ErrOtherWriter) {
+			f.Errorf("a second writer returned %v", err)
+		}
+		if f.writer.Health() == nil {
+			f.Error("the backup hides its lag")
+		}
+		f.must(stop()) // during a download
+		got, _, err := f.restore(f.target, Point{})
+		if f.must(err); got.Rev < earlier || got.Auth < fmt.Sprintf("%03d", (got.Rev-2)/100-10) {
+			f.Errorf("restored revision %d with the users %q; the source had revision %d two downloads ago", got.Rev, got.Auth, earlier)
+		}
+		if ranges := f.wantIntact(f.target); ranges[0].Bases != 1 {
+			f.Errorf("the backup took %d bases", ranges[0].Bases)
+		}
+	})
 }
 
 func TestChangesOfUsersNeedNoBase(t *testing.T) {
@@ -141,13 +180,15 @@ func TestDamagedAuthFileRevivesNoUsers(t *testing.T) {
 				if f.must(err); len(v.Problems) != 1 || !strings.HasPrefix(v.Problems[0].Error(), name) {
 					f.Errorf("%s is %s: verify found %v", name, kind, v.Problems)
 				}
+				point, earlier := Point{}, "first"
 				if i == 0 {
-					f.wantAuth(target, Point{Revision: 7}, "second")
-					continue
+					f.wantAuth(target, Point{}, "second")
+					point, earlier = Point{Revision: 7}, ""
 				}
-				_, _, err = f.restore(target, Point{})
-				f.wantError(err, name, "--accept-old-users")
-				f.wantAuth(target, Point{AcceptOldUsers: true}, "")
+				_, _, err = f.restore(target, point)
+				f.wantError(err, name, "--accept-earlier")
+				point.AcceptEarlier = true
+				f.wantAuth(target, point, earlier)
 			}
 		}
 		corruptions["flipped"](f.target.files, files[1])
@@ -176,5 +217,22 @@ func TestUsersOfAnotherClusterStayOutOfTheChain(t *testing.T) {
 		defer cancel()
 		f.must(w.Run(ctx))
 		f.wantAuth(f.target, Point{Chain: "1"}, "protected")
+	})
+}
+
+// Releases up to 0.9.0 saved changed users only in a base.
+func TestCorruptBaseWithoutAuthFilesRevivesNoUsers(t *testing.T) {
+	simulate(t, func(f *fixture) {
+		f.config.BaseInterval = 3 * time.Second
+		stop := f.start()
+		f.setAuth("changed")
+		f.load(18)
+		before := f.target.clone() // the writer has not yet noticed the change
+		f.must(stop())
+		base := before.names(".base")[1]
+		corruptions["flipped"](before.files, base)
+		_, _, err := f.restore(before, Point{})
+		f.wantError(err, base, "--accept-earlier")
+		f.wantAuth(before, Point{AcceptEarlier: true}, "")
 	})
 }

@@ -4,21 +4,19 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 )
 
-// withHeader returns b with the authTime that its header gives.
-func (b baseFile) withHeader(meta dataMeta) baseFile {
-	b.authTime = b.time // right for an auth file, and for a base that no auth file can overlap
-	if newest, ok := parseBase(b.chain, meta.Auth, 0); ok && b.kind == kindBase {
-		b.authTime = newest.time
+// holdsAuthUntil returns the time up to which the chain's auth files add nothing to the base with the given header.
+// That is not the base's own time, because an auth file that was saved during the download may be newer than the base.
+func (b baseFile) holdsAuthUntil(meta dataMeta) time.Time {
+	if newest, ok := parseBase(b.chain, meta.Auth, 0); ok {
+		return newest.time
 	}
-	return b
+	return b.time
 }
-
-// covers reports whether the users and roles of b are known to be at least as new as those of f.
-func (b baseFile) covers(f baseFile) bool { return b.auth == f.auth || !f.time.After(b.authTime) }
 
 // authFiles returns the chain's auth files, oldest first. A file that is not listed has size 0, and is included if the
 // chain's head names it or if it is in named.

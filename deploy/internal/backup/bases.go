@@ -33,9 +33,12 @@ type snapshot struct {
 	took     time.Duration // the duration of the download
 }
 
+// baseDir holds a base until its upload.
+func (w *Writer) baseDir() string { return filepath.Join(w.tempDir, "base") }
+
 // beginChain uploads the first base of a new chain. previous is the chain that this writer has seen end, or nil.
 func (w *Writer) beginChain(ctx context.Context, number int, previous *chainWriter) (*chainWriter, error) {
-	defer os.RemoveAll(w.tempDir)
+	defer os.RemoveAll(w.baseDir())
 	start := time.Now()
 	s, err := w.download(ctx)
 	if err != nil {
@@ -101,12 +104,12 @@ func (w *Writer) download(ctx context.Context) (*snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(w.tempDir, 0o700); err != nil {
+	if err := os.MkdirAll(w.baseDir(), 0o700); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
-	path, start := filepath.Join(w.tempDir, "snapshot.db"), time.Now()
+	path, start := filepath.Join(w.baseDir(), "snapshot.db"), time.Now()
 	position, err := w.source.Snapshot(ctx, "", path, nil)
 	if err != nil {
 		return nil, err
@@ -119,7 +122,6 @@ func (w *Writer) download(ctx context.Context) (*snapshot, error) {
 // the header.
 func (s *snapshot) pack(to Recipients, auth string) error {
 	meta := to.meta(s.name(), s.position, auth)
-	s.baseFile = s.withHeader(meta)
 	f, err := os.OpenFile(s.packedPath(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
@@ -183,7 +185,6 @@ func (c *chainWriter) checkNewestBase(ctx context.Context) (read bool, err error
 // baseDue returns why the chain needs a base now, or "".
 func (c *chainWriter) baseDue() string {
 	newest := c.bases[len(c.bases)-1]
-	auth := c.auth.newest.Load()
 	switch bad := c.pruner.badNewest.Load(); {
 	case bad != nil && bad.Name == newest.name():
 		return bad.Error()
@@ -191,15 +192,13 @@ func (c *chainWriter) baseDue() string {
 		return "--base-interval has passed"
 	case c.config.BaseBytes > 0 && c.bytesSinceBase.Load() >= c.config.BaseBytes:
 		return "the changes exceed --base-bytes"
-	case auth.kind == kindAuthChange && !newest.covers(*auth):
-		return "users or roles changed"
 	}
 	return c.baseNeeded
 }
 
 // addBase uploads a new base, which satisfies every pending reason for a base. It sets the earliest time of the next one.
 func (c *chainWriter) addBase(ctx context.Context, reason string) error {
-	defer os.RemoveAll(c.tempDir)
+	defer os.RemoveAll(c.baseDir())
 	bytes := c.bytesSinceBase.Load()
 	auth := c.auth.newest.Load() // the snapshot begins later, so it holds this change
 	s, err := c.download(ctx)

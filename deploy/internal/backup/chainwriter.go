@@ -37,6 +37,8 @@ func newChainWriter(w *Writer, bases []baseFile, position follow.Position, h hea
 	c := &chainWriter{Writer: w, name: h.Chain, bases: bases, uploaded: h, buffer: newBuffer(position, h.Time)}
 	newest := bases[len(bases)-1]
 	c.auth.newest.Store(&newest)
+	c.auth.saved = newest.auth
+	c.auth.checking = make(chan struct{}, 1)
 	return c
 }
 
@@ -73,15 +75,17 @@ func (c *chainWriter) run(ctx, uploads context.Context) error {
 func (c *chainWriter) drain(streaming context.Context) {
 	ctx, cancel := context.WithTimeout(streaming, drainTimeout)
 	defer cancel()
-	revision, err := c.source.Revision(ctx)
+	reach, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+	revision, err := c.source.Revision(reach)
 	for err == nil && c.buffer.position().Revision < revision {
 		err = clock.Sleep(ctx, retryMin)
 	}
 	if err == nil {
-		err = c.checkAuth(ctx, c.buffer.position(), 0)
+		err = c.checkAuth(ctx, follow.Batch{Position: c.buffer.position()}, 0)
 	}
 	if err != nil && streaming.Err() == nil {
-		c.log.Warn("reading the source's last changes failed; the next start continues with them", "error", err)
+		c.log.Warn("reading the source's last changes of keys or users failed; the next start continues with them", "error", err)
 	}
 }
 
@@ -112,7 +116,7 @@ func (c *chainWriter) stream(ctx context.Context) {
 				first = false
 			}
 			c.status.sawSource(batch.SourceRevision)
-			if err := c.checkAuth(ctx, batch.Position, authCheckInterval); err != nil {
+			if err := c.checkAuth(ctx, batch, authCheckInterval); err != nil {
 				return err
 			}
 			return c.buffer.add(ctx, batch)

@@ -9,7 +9,6 @@
 //	CHAIN/lost                                 exempts the chain from pruning; see lost.go
 //	CHAIN/bases/REVISION-TIME-AUTH.base        a snapshot; AUTH is a hash of the version of the users and roles
 //	CHAIN/auth/REVISION-TIME-AUTH.auth         an auth file: the users and roles after a change
-//	CHAIN/auth/REVISION-TIME-AUTH.changed      an empty auth file, if the source reveals its users only in a base
 //	CHAIN/changes/A/B/LAST-FIRST-T1-T2.changes the revisions FIRST to LAST, which arrived from T1 to T2
 //	restores/REVISION-STATE-MEMBER             the revision at which a restored member starts; see bump.go
 //
@@ -32,14 +31,14 @@
 //     the files go first, and readers report them as missing until the manifest is written.
 //  6. No part of a file is used before the checksum of the whole file has been verified.
 //  7. All files with contents in a chain are encrypted to the same recipients, or none is encrypted.
-//  8. The writer buffers a revision only within authCheckInterval after a check of the users and roles, and after it has
-//     uploaded an auth file for any change that the check found. Later files and the head name that auth file, so
-//     readers notice if it is missing.
+//  8. The writer buffers a revision only if it was written at most authCheckInterval after a check of the users and
+//     roles, and after an auth file has been uploaded for any change that the check found. Later files and the head
+//     name that auth file, so readers notice if it is missing.
 //
 // # Precision
 //
 // Keys are exact at every revision. A revision's time is the time at which it reached the writer, on the writer's
 // clock. Lease changes are stored with the next revision, so a lease without keys may be absent from a restore, or
 // be restored after its end and expire again. Users and roles are those of the newest auth file at the point, unless
-// the base is newer. If that file is empty or corrupt, they are those of the next file that has the change.
+// the base is newer.
 package backup

@@ -234,13 +234,15 @@ func (s *fakeSource) PasswordVersion(context.Context) (version string, exact boo
 	return version, true, nil
 }
 
-func (s *fakeSource) AuthSnapshot(context.Context) (file []byte, err error) {
+func (s *fakeSource) AuthSnapshot(ctx context.Context, _ string) (file []byte, err error) {
+	var delay time.Duration
 	s.with(func() {
-		if s.exportsAuth {
-			file, err = json.Marshal(state{Auth: s.auth})
+		file, err = json.Marshal(state{Auth: s.auth})
+		if !s.exportsAuth {
+			delay = s.snapshotDelay
 		}
 	})
-	return file, err
+	return file, errors.Join(err, clock.Sleep(ctx, delay))
 }
 
 func (s *fakeSource) Revision(context.Context) (int64, error) { return s.revision(), nil }

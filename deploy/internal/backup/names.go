@@ -48,8 +48,6 @@ const (
 	kindBase fileKind = ".base"
 	// kindAuth is an auth file with a snapshot that has only the users and roles.
 	kindAuth fileKind = ".auth"
-	// kindAuthChange is an auth file without contents. It records a change that only a later base holds.
-	kindAuthChange fileKind = ".changed"
 )
 
 // baseFile describes a base, or an auth file, which has the same format.
@@ -57,11 +55,9 @@ type baseFile struct {
 	chain    string
 	kind     fileKind
 	revision int64     // of an auth file: the last revision that the writer had read before it noticed the change
-	time     time.Time // when the download from the source ended
+	time     time.Time // when the download of a base ended, or that of an auth file began
 	auth     string
 	size     int64
-	// authTime is the time of the newest auth file whose change this file holds. It is zero until withHeader sets it.
-	authTime time.Time
 }
 
 func (b baseFile) name() string {
@@ -76,7 +72,7 @@ func (b baseFile) name() string {
 func parseBase(chain, name string, size int64) (baseFile, bool) {
 	kind := fileKind(path.Ext(name))
 	parts := strings.Split(strings.TrimSuffix(path.Base(name), string(kind)), "-")
-	if len(parts) != 3 || kind != kindBase && kind != kindAuth && kind != kindAuthChange {
+	if len(parts) != 3 || kind != kindBase && kind != kindAuth {
 		return baseFile{}, false
 	}
 	b := baseFile{chain: chain, kind: kind, revision: parseRevision(parts[0]), time: parseTime(parts[1]), auth: parts[2], size: size}

@@ -19,8 +19,6 @@ type Point struct {
 	Chain string
 	// AcceptEarlier accepts the last state before the point that the backup can restore.
 	AcceptEarlier bool
-	// AcceptOldUsers accepts the users and roles of the base if the backup lacks those of the point.
-	AcceptOldUsers bool
 }
 
 func (p Point) String() string {

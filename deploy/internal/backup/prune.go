@@ -79,7 +79,7 @@ func (p *pruner) prune(ctx context.Context) (time.Duration, error) {
 			return 0, err
 		}
 		if meta := p.intact[b.name()]; meta != nil && b.size > 0 {
-			return wait, p.pruneBefore(ctx, chains, b.withHeader(*meta))
+			return wait, p.pruneBefore(ctx, chains, b, b.holdsAuthUntil(*meta))
 		}
 	}
 	return wait, nil
@@ -124,7 +124,7 @@ func (p *pruner) check(ctx context.Context, b baseFile, newest bool) error {
 }
 
 // pruneBefore deletes everything that precedes the base, except for lost chains. It deletes the oldest chain first.
-func (p *pruner) pruneBefore(ctx context.Context, chains []*chain, keep baseFile) error {
+func (p *pruner) pruneBefore(ctx context.Context, chains []*chain, keep baseFile, authUntil time.Time) error {
 	if p.lock != nil { // nil while a full target refuses the claim
 		if err := p.lock.check(ctx); err != nil {
 			return err
@@ -145,7 +145,7 @@ func (p *pruner) pruneBefore(ctx context.Context, chains []*chain, keep baseFile
 		}
 	}
 	refused := p.trimManifest(ctx, keep) != nil
-	if err := p.deleteFiles(ctx, keep); err != nil {
+	if err := p.deleteFiles(ctx, keep, authUntil); err != nil {
 		return err
 	}
 	if refused {
@@ -173,15 +173,15 @@ func (p *pruner) trimManifest(ctx context.Context, keep baseFile) error {
 
 func (p *pruner) deleteChain(ctx context.Context, name string) error {
 	_ = p.putManifest(ctx, name, manifest{Pruned: true}) // a full target refuses this mark, which only readers need
-	if err := p.deleteFiles(ctx, baseFile{chain: name, kind: kindBase, revision: math.MaxInt64}); err != nil {
+	if err := p.deleteFiles(ctx, baseFile{chain: name, kind: kindBase, revision: math.MaxInt64}, time.Time{}); err != nil {
 		return err
 	}
 	return p.delete(ctx, name+manifestName)
 }
 
-// deleteFiles deletes the bases and the change files of a chain that precede the base, and the auth files that the base
-// makes unnecessary. A base at the highest possible revision stands for the deletion of all files.
-func (w *Writer) deleteFiles(ctx context.Context, keep baseFile) error {
+// deleteFiles deletes the bases and the change files of a chain that precede the base, and the auth files up to
+// authUntil. A base at the highest possible revision stands for the deletion of all files.
+func (w *Writer) deleteFiles(ctx context.Context, keep baseFile, authUntil time.Time) error {
 	var deletes errgroup.Group
 	deletes.SetLimit(deletesMax)
 	ctx, fail := context.WithCancelCause(ctx)
@@ -209,7 +209,7 @@ func (w *Writer) deleteFiles(ctx context.Context, keep baseFile) error {
 		if err != nil {
 			fail(err)
 		}
-		if ctx.Err() != nil || keep.revision < math.MaxInt64 && !keep.covers(file) {
+		if ctx.Err() != nil || keep.revision < math.MaxInt64 && file.time.After(authUntil) {
 			break
 		}
 		remove(file.name())

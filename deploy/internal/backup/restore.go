@@ -43,6 +43,7 @@ type Restored struct {
 
 	// These fields are for RestoreAuth.
 	base, newestBase baseFile        // the base that was used, and the newest one at or before the point
+	authUntil        time.Time       // see holdsAuthUntil
 	authNamed        map[string]bool // the dataMeta.Auth of the change files that were read
 }
 
@@ -93,7 +94,8 @@ func (p *Plan) fetchBase(ctx context.Context, snapshot string, result *Restored,
 			return err
 		}
 		result.Base, result.Revision, result.Time, result.AuthTime = b.name(), b.revision, b.time, b.time
-		result.base = b.withHeader(meta)
+		result.base = b
+		result.authUntil = b.holdsAuthUntil(meta)
 		for _, problem := range problems {
 			result.Warnings = append(result.Warnings, fmt.Errorf("%w; an older base was used", problem))
 		}

@@ -105,18 +105,20 @@ func TestRestoreStopsBeforeACorruptFile(t *testing.T) {
 func TestRestoreFallsBackToAnOlderBase(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		f.record(4)
-		f.source.auth = "changed"
-		f.record(4)
+		f.source.auth, f.config.BaseInterval = "changed", 4*time.Second
+		stop := f.start()
+		f.load(4)
+		time.Sleep(2 * time.Second)
+		f.must(stop())
 		bases := f.target.names(".base")
 		for _, corrupt := range corruptions {
 			target := f.target.clone()
 			corrupt(target.files, bases[1])
-			_, _, err := f.restore(target, Point{})
-			f.wantError(err, bases[1], "--accept-old-users")
-			_, result := f.wantRestore(target, Point{AcceptOldUsers: true}, 9)
-			f.wantError(errors.Join(result.Warnings...), bases[1], "lacks a change of users")
+			_, result := f.wantRestore(target, Point{}, 9)
+			f.wantError(errors.Join(result.Warnings...), bases[1])
+			f.wantAuth(target, Point{}, "changed")
 			corrupt(target.files, bases[0])
-			_, _, err = f.restore(target, Point{AcceptEarlier: true})
+			_, _, err := f.restore(target, Point{AcceptEarlier: true})
 			f.wantError(err, bases...)
 		}
 	})

@@ -65,19 +65,17 @@ func (w *Writer) resume(ctx context.Context, previous head) (*chainWriter, int, 
 	w.status.advance(h, h.Time)
 	cw := newChainWriter(w, c.bases, position, h)
 	if len(authFiles) > 0 {
-		cw.auth.newest.Store(&authFiles[len(authFiles)-1])
+		auth := authFiles[len(authFiles)-1]
+		cw.auth.newest.Store(&auth)
+		cw.auth.saved = auth.auth
+		if _, err := checkBase(ctx, w.target, auth); err != nil {
+			cw.auth.saved = "" // the first check replaces the file, which is corrupt, missing or pruned
+		}
 	}
 	cw.bytesSinceBase.Store(bytes)
 	cw.baseUnchecked = h.File != ""
 	if len(listed) > 1 || len(listed) == 1 && listed[0].from > base.revision {
 		cw.baseNeeded = "a change file is missing"
-	}
-	if auth := cw.auth.newest.Load(); auth.kind == kindAuth && !base.covers(*auth) {
-		if _, err := checkBase(ctx, w.target, *auth); isFileError(err) {
-			cw.baseNeeded = err.Error()
-		} else if err != nil {
-			return nil, number, err
-		}
 	}
 	if err := cw.writeManifest(ctx); err != nil {
 		return nil, number, err

@@ -64,6 +64,7 @@ func TestLastingFailureRepeatsFewCostlySteps(t *testing.T) {
 					f.config.BaseInterval = time.Second
 					f.record(12)
 					f.config.BaseInterval, f.config.Retention, f.source.auth = 0, time.Second, "changed"
+					f.config.BaseBytes = 1 // a base is due
 					if chain == "new" {
 						f.source.cluster++
 					}

@@ -82,7 +82,7 @@ func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identi
 		return v, err
 	}
 	named := map[string]bool{}
-	var oldest baseFile // the oldest intact base
+	var pruned time.Time // pruning deletes the auth files that add nothing to the oldest intact base
 	for _, b := range slices.Concat(c.bases, authFiles) {
 		if b.size == 0 {
 			continue // it is reported below
@@ -98,8 +98,8 @@ func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identi
 		named[meta.Auth] = true
 		if b.kind == kindBase {
 			v.Bases++
-			if err == nil && oldest.size == 0 {
-				oldest = b.withHeader(meta)
+			if err == nil && pruned.IsZero() {
+				pruned = b.holdsAuthUntil(meta)
 			}
 		}
 	}
@@ -130,7 +130,7 @@ func verifyChain(ctx context.Context, target objects.Store, c *chain, ids Identi
 		return v, err
 	}
 	for _, f := range authFiles {
-		if f.size == 0 && !oldest.covers(f) { // pruning deletes the files that the oldest base covers
+		if f.size == 0 && f.time.After(pruned) {
 			v.Problems = append(v.Problems, &FileError{Name: f.name(), Problem: "is missing or empty"})
 		}
 	}

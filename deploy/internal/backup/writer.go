@@ -23,8 +23,10 @@ import (
 const (
 	// stopTimeout bounds the uploads that follow a request to stop.
 	stopTimeout = 8 * time.Second
-	// drainTimeout is the part of stopTimeout in which the writer reads the last revisions of the source.
-	drainTimeout = 2 * time.Second
+	// drainTimeout is the part of stopTimeout in which the writer reads the source's last revisions, users and roles.
+	// The source must first respond within reachTimeout.
+	drainTimeout = 5 * time.Second
+	reachTimeout = 2 * time.Second
 	// healthyLagMax is the lag, beyond the flush interval, up to which the backup is healthy.
 	healthyLagMax = 30 * time.Second
 )
@@ -35,7 +37,7 @@ type Source interface {
 	Stream(ctx context.Context, from follow.Position, known []int64, handle func(follow.Batch) error) error
 	Revision(ctx context.Context) (int64, error)
 	PasswordVersion(ctx context.Context) (version string, exact bool, err error)
-	AuthSnapshot(ctx context.Context) ([]byte, error)
+	AuthSnapshot(ctx context.Context, temp string) ([]byte, error)
 	Leases(ctx context.Context, endpoint string) ([]int64, error)
 }
 

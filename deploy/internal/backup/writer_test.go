@@ -206,7 +206,7 @@ func TestStopFailsIfTheTargetIsDown(t *testing.T) {
 	})
 }
 
-func TestBasesFollowAuthAndSize(t *testing.T) {
+func TestBasesFollowSizeButNotAuth(t *testing.T) {
 	simulate(t, func(f *fixture) {
 		wantAuth := func(want string, bases int) {
 			f.Helper()
@@ -219,18 +219,18 @@ func TestBasesFollowAuthAndSize(t *testing.T) {
 		f.source.with(func() { f.source.auth = "while running" })
 		time.Sleep(3 * authCheckInterval)
 		f.must(stop())
-		wantAuth("while running", 2)
+		wantAuth("while running", 1)
 		if got, _ := f.wantRestore(f.target, Point{Time: before}, 1); got.Auth != "" {
-			f.Fatalf("a base after the point was used: %v", got)
+			f.Fatalf("an auth file after the point was used: %v", got)
 		}
 		f.source.auth = "while stopped"
 		f.record(4)
-		wantAuth("while stopped", 3)
+		wantAuth("while stopped", 1)
 		f.config.BaseBytes = 1
 		stop = f.start()
 		time.Sleep(time.Minute)
 		f.must(stop())
-		wantAuth("while stopped", 4)
+		wantAuth("while stopped", 2)
 	})
 }
 

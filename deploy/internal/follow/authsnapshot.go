@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -19,9 +20,9 @@ const (
 	metricsBytesMax    = 16 << 20
 )
 
-// AuthSnapshot returns the contents of a snapshot file that has the current users and roles, and no keys. It returns nil
-// if the source reveals its password hashes only in a whole snapshot, as etcd and Quartet 0.9.0 do.
-func (s *Source) AuthSnapshot(ctx context.Context) (file []byte, err error) {
+// AuthSnapshot returns the contents of a snapshot file that has the current users and roles, and no keys. etcd and
+// Quartet 0.9.0 reveal their password hashes only in a whole snapshot, which AuthSnapshot downloads to the path temp.
+func (s *Source) AuthSnapshot(ctx context.Context, temp string) (file []byte, err error) {
 	err = s.call(ctx, func(m *member) error {
 		response, err := unary(ctx, m.limits.bulk, gatewaypb.NewUsersClient(m.conn).Export, &gatewaypb.ExportUsersRequest{})
 		if status.Code(err) == codes.Unimplemented {
@@ -35,7 +36,15 @@ func (s *Source) AuthSnapshot(ctx context.Context) (file []byte, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("export the source's users and roles: %w", err)
 	}
-	return file, nil
+	if file != nil {
+		return file, nil
+	}
+	s.log.Info("downloading a snapshot to read the changed users and roles; later revisions wait for it")
+	if _, err := s.Snapshot(ctx, "", temp, nil); err != nil {
+		return nil, err
+	}
+	defer os.Remove(temp)
+	return stored.ExtractAuth(temp)
 }
 
 // PasswordVersion is AuthVersion with a further source for etcd 3.4, which reveals a changed password only in a metric.

@@ -71,7 +71,7 @@ func TestEveryRestoreReportsTheTimeOfItsUsers(t *testing.T) {
 	f.startBackup()
 	f.write(5) // the restored revision is then newer than the base
 	f.catchUp()
-	want := "\nusers and roles: as of " + f.list()[0].FirstTime + "\n"
+	want := "\nusers and roles: as of " + f.list()[0].FirstTime + "; "
 	path := func(name string) string { return filepath.Join(t.TempDir(), name) }
 	for _, flags := range [][]string{
 		{"--data-dir", path("member")},

@@ -29,10 +29,7 @@ func TestChangedPasswordIsRestored(t *testing.T) {
 
 		f.ok(f.client.UserChangePassword(f.ctx, "shop", newPassword))
 		f.waitFor("the backup of the new password", func() bool {
-			if f.source.Kind().Quartet() {
-				return strings.Contains(f.source.Log(backupProcess), "users or roles changed")
-			}
-			return f.bases() > 1
+			return strings.Contains(f.source.Log(backupProcess), "users or roles changed")
 		})
 		f.write(20)
 		after := f.catchUp()
@@ -48,10 +45,10 @@ func TestChangedPasswordIsRestored(t *testing.T) {
 				f.t.Errorf("revision %d: the login with %s returned %v", c.revision, c.refused, err)
 			}
 		}
+		if f.bases() != 1 {
+			f.t.Errorf("the backup took %d bases", f.bases())
+		}
 		if f.source.Kind().Quartet() {
-			if f.bases() != 1 {
-				f.t.Errorf("the backup took %d bases", f.bases())
-			}
 			f.checkExport(f.connect(f.source, "shop", newPassword))
 		}
 		if log := f.source.Log(backupProcess); strings.Contains(log, rootPassword) {
