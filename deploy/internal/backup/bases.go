@@ -36,31 +36,30 @@ type snapshot struct {
 // baseDir holds a base until its upload.
 func (w *Writer) baseDir() string { return filepath.Join(w.tempDir, "base") }
 
-// beginChain uploads the first base of a new chain. previous is the chain that this writer has seen end, or nil.
-func (w *Writer) beginChain(ctx context.Context, number int, previous *chainWriter) (*chainWriter, error) {
+// beginChain uploads the first base of a new chain.
+func (w *Writer) beginChain(ctx context.Context, number int) (*chainWriter, error) {
 	defer os.RemoveAll(w.baseDir())
 	start := time.Now()
 	s, err := w.download(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if previous != nil {
-		if err := previous.markIfLost(ctx, s.position); err != nil {
-			return nil, err
-		}
-	}
+	history := w.source.HistoryID(ctx)
 	s.chain = newChainName(number, s.time, s.position.ClusterID)
 	w.status.sawSource(s.revision)
 	if err := s.pack(w.config.Recipients, ""); err != nil {
 		return nil, err
 	}
+	if err := w.recordSuccessor(ctx, s, history); err != nil {
+		return nil, err
+	}
 	putManifest := func(m manifest) error {
 		return w.retry(ctx, "writing the manifest", func() error { return w.putManifest(ctx, s.chain, m) })
 	}
-	if err := putManifest(manifest{Unfinished: true}); err != nil {
+	if err := putManifest(manifest{Unfinished: true, Head: head{History: history}}); err != nil {
 		return nil, err
 	}
-	c := newChainWriter(w, []baseFile{s.baseFile}, s.position, head{Chain: s.chain, Revision: s.revision, Time: s.time})
+	c := newChainWriter(w, []baseFile{s.baseFile}, s.position, head{Chain: s.chain, Revision: s.revision, Time: s.time, History: history})
 	if err := c.uploadFirstBase(ctx, s); err != nil {
 		return nil, err
 	}

@@ -20,6 +20,8 @@ type head struct {
 	File string
 	// Auth is the newest auth file, or a base if the chain has no auth file.
 	Auth string `json:",omitempty"`
+	// History is the source's history ID, or 0 if that is unknown.
+	History uint64 `json:",omitempty"`
 	// Time is a moment up to which every revision that had reached the writer was uploaded.
 	Time time.Time
 }
@@ -38,7 +40,8 @@ type chain struct {
 	bases  []baseFile // oldest first; a missing base has size 0
 	head   head
 	pruned bool
-	lost   bool // see lostName
+	// successor is empty if the chain has not ended, or if a release up to 0.9.0 has ended it.
+	successor successor
 	// unfinished is set if the upload of the first base has not ended, or was interrupted.
 	unfinished bool
 	// problem is set if the manifest is missing or corrupt.
@@ -93,9 +96,10 @@ func loadChain(ctx context.Context, target objects.Store, name string, current h
 		}
 	}
 	c.unfinished = m.Unfinished && len(c.bases) == 0 && current.Chain != name
-	var err error
-	c.lost, err = isListed(ctx, target, name+lostName)
-	return c, err
+	if err := getMeta(ctx, target, name+successorName, &c.successor); err != nil && !isFileError(err) {
+		return nil, err
+	}
+	return c, nil
 }
 
 func isListed(ctx context.Context, target objects.Store, name string) (bool, error) {

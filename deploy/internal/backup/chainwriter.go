@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
@@ -18,13 +19,12 @@ type chainWriter struct {
 	buffer         *buffer
 	bytesSinceBase atomic.Int64
 	auth           authTracker
+	history        atomic.Uint64 // see head.History
 
 	// uploaded belongs to the goroutine that uploads the changes.
 	uploaded head
 	// unfinished is set during the upload of the first base. The uploaded changes cannot be restored yet.
 	unfinished bool
-	// ended is the error with which the source refused to continue the chain. It is read after run has returned.
-	ended error
 
 	// These fields belong to the goroutine that takes bases.
 	bases         []baseFile
@@ -37,6 +37,7 @@ func newChainWriter(w *Writer, bases []baseFile, position follow.Position, h hea
 	c := &chainWriter{Writer: w, name: h.Chain, bases: bases, uploaded: h, buffer: newBuffer(position, h.Time)}
 	newest := bases[len(bases)-1]
 	c.auth.newest.Store(&newest)
+	c.history.Store(h.History)
 	c.auth.saved = newest.auth
 	c.auth.checking = make(chan struct{}, 1)
 	return c
@@ -109,10 +110,12 @@ func (c *chainWriter) stream(ctx context.Context) {
 		if err != nil {
 			return err
 		}
+		history := c.source.HistoryID(ctx)
 		first := true
 		err = c.source.Stream(ctx, c.buffer.position(), leases, func(batch follow.Batch) error {
-			if first { // the stream has now checked that the leases are those of the chain's cluster
+			if first { // the stream has now checked that the leases and the ID are those of the chain's cluster
 				c.buffer.retainLeases(leases)
+				c.history.Store(cmp.Or(history, c.history.Load()))
 				first = false
 			}
 			c.status.sawSource(batch.SourceRevision)
@@ -123,7 +126,6 @@ func (c *chainWriter) stream(ctx context.Context) {
 		})
 		if reason := chainEnd(err); reason != "" {
 			c.log.Error(reason+"; the chain ends here and a new chain begins", "chain", c.name, "revision", c.buffer.position().Revision, "error", err)
-			c.ended = err
 			return nil
 		}
 		return err
@@ -155,6 +157,7 @@ func (c *chainWriter) upload(ctx context.Context, flush bool) error {
 		return nil
 	}
 	c.uploaded.Auth = c.auth.newest.Load().name()
+	c.uploaded.History = c.history.Load()
 	if len(p.contents) > 0 {
 		p.file.chain = c.name
 		name := p.file.name()

@@ -6,7 +6,7 @@
 //
 //	writer                                     the owner of the target, its heartbeat, and the head of its chain
 //	CHAIN/manifest                             the bases of the chain, and its head when the manifest was written
-//	CHAIN/lost                                 exempts the chain from pruning; see lost.go
+//	CHAIN/successor                            the next chain, and whether it descends from this one; see successor.go
 //	CHAIN/bases/REVISION-TIME-AUTH.base        a snapshot; AUTH is a hash of the version of the users and roles
 //	CHAIN/auth/REVISION-TIME-AUTH.auth         an auth file: the users and roles after a change
 //	CHAIN/changes/A/B/LAST-FIRST-T1-T2.changes the revisions FIRST to LAST, which arrived from T1 to T2

@@ -166,6 +166,8 @@ type fakeSource struct {
 	exportsAuth bool
 	down        bool
 	delivered   int64
+	// hidesHistory is true for a source like etcd, which has no history ID.
+	hidesHistory bool
 	// onSnapshot runs at the start of each snapshot.
 	onSnapshot func()
 	// snapshotDelay is added to the download of a snapshot.
@@ -245,6 +247,15 @@ func (s *fakeSource) AuthSnapshot(ctx context.Context, _ string) (file []byte, e
 	return file, errors.Join(err, clock.Sleep(ctx, delay))
 }
 
+func (s *fakeSource) HistoryID(context.Context) (id uint64) {
+	s.with(func() {
+		if !s.hidesHistory {
+			id = 1 + uint64(s.history)
+		}
+	})
+	return id
+}
+
 func (s *fakeSource) Revision(context.Context) (int64, error) { return s.revision(), nil }
 
 func (s *fakeSource) Leases(context.Context, string) ([]int64, error) { return s.at(1).Leases(), nil }
@@ -279,10 +290,10 @@ func (s *fakeSource) next(from follow.Position, held map[int64]bool) (follow.Bat
 		return b, errDown
 	case from.ClusterID != s.cluster:
 		return b, follow.ErrOtherCluster
-	case from.Revision > newest || from.Witness[0] != s.witnesses[from.Revision]:
-		return b, follow.ErrOtherHistory
-	case from.Revision < s.compacted:
+	case from.Revision < s.compacted: // a compaction also removes the witness
 		return b, follow.ErrCompacted
+	case from.Revision > newest || len(from.Witness) > 0 && from.Witness[0] != s.witnesses[from.Revision]:
+		return b, follow.ErrOtherHistory
 	}
 	s.delivered = min(newest, from.Revision+1000)
 	for r := from.Revision + 1; r <= s.delivered; r++ {

@@ -105,7 +105,7 @@ func candidates(ctx context.Context, target objects.Store, chains []*chain, chos
 		if err != nil {
 			return nil, err
 		}
-		if c == chosen || p.end > chosen.start() || c.lost && !isBumped(p.end, chosen.start()) {
+		if c == chosen || p.end > chosen.start() || c.successor.Descent == descentRefuted && !isBumped(p.end, chosen.start()) {
 			plans = append(plans, p)
 		}
 	}

@@ -55,8 +55,8 @@ func (p *pruner) run(ctx context.Context) {
 	}
 }
 
-// prune keeps the newest intact base that is older than the retention period, everything after that base, and the lost
-// chains. It returns the time until it is due again.
+// prune keeps the newest intact base that is older than the retention period, everything after that base, and the chains
+// that are not continued. It returns the time until it is due again.
 func (p *pruner) prune(ctx context.Context) (time.Duration, error) {
 	wait := costlyPauseMax
 	if p.config.Retention == 0 {
@@ -123,21 +123,21 @@ func (p *pruner) check(ctx context.Context, b baseFile, newest bool) error {
 	return nil
 }
 
-// pruneBefore deletes everything that precedes the base, except for lost chains. It deletes the oldest chain first.
+// pruneBefore deletes everything that precedes the base, except for chains that are not continued. It deletes the
+// oldest chain first.
 func (p *pruner) pruneBefore(ctx context.Context, chains []*chain, keep baseFile, authUntil time.Time) error {
 	if p.lock != nil { // nil while a full target refuses the claim
 		if err := p.lock.check(ctx); err != nil {
 			return err
 		}
 	}
-	if err := p.markRewound(ctx, chains); err != nil {
-		return err
-	}
 	for _, c := range chains {
 		if c.name == keep.chain {
 			break
 		}
-		if c.lost {
+		if len(c.bases) > 0 && !c.isContinued(chains) {
+			p.log.Warn("keeping a chain beyond the retention period, because no later chain is proven to continue it; "+
+				"unless it is the only copy of a lost cluster, delete its folder", "chain", c.name)
 			continue
 		}
 		if err := p.deleteChain(ctx, c.name); err != nil {
@@ -174,6 +174,9 @@ func (p *pruner) trimManifest(ctx context.Context, keep baseFile) error {
 func (p *pruner) deleteChain(ctx context.Context, name string) error {
 	_ = p.putManifest(ctx, name, manifest{Pruned: true}) // a full target refuses this mark, which only readers need
 	if err := p.deleteFiles(ctx, baseFile{chain: name, kind: kindBase, revision: math.MaxInt64}, time.Time{}); err != nil {
+		return err
+	}
+	if err := p.delete(ctx, name+successorName); err != nil {
 		return err
 	}
 	return p.delete(ctx, name+manifestName)

@@ -62,6 +62,7 @@ func (w *Writer) resume(ctx context.Context, previous head) (*chainWriter, int, 
 		return nil, number, err
 	}
 	h.Auth = c.head.Auth
+	h.History = c.head.History
 	w.status.advance(h, h.Time)
 	cw := newChainWriter(w, c.bases, position, h)
 	if len(authFiles) > 0 {

@@ -38,6 +38,7 @@ type Source interface {
 	Revision(ctx context.Context) (int64, error)
 	PasswordVersion(ctx context.Context) (version string, exact bool, err error)
 	AuthSnapshot(ctx context.Context, temp string) ([]byte, error)
+	HistoryID(ctx context.Context) uint64
 	Leases(ctx context.Context, endpoint string) ([]int64, error)
 }
 
@@ -181,7 +182,7 @@ func (w *Writer) heartbeat(ctx context.Context, finished <-chan struct{}) error 
 
 // writeChains continues the newest chain, and begins a new chain whenever the source cannot continue the current one.
 func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error {
-	var c, ended *chainWriter
+	var c *chainWriter
 	var number int
 	var refused bool
 	// retryCostly fails only if its context has ended, which ends the loop below.
@@ -208,7 +209,7 @@ func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error 
 			}
 			number++
 			_ = w.retryCostly(ctx, "taking the first base of a chain", func() (err error) {
-				c, err = w.beginChain(ctx, number, ended)
+				c, err = w.beginChain(ctx, number)
 				return err
 			})
 			begun = time.Now()
@@ -217,7 +218,6 @@ func (w *Writer) writeChains(ctx, uploads context.Context, previous head) error 
 		if err := c.run(ctx, uploads); err != nil {
 			return err
 		}
-		ended = c
 		c = nil
 	}
 	return nil
