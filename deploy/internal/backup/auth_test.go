@@ -94,6 +94,12 @@ func TestStopSavesTheUsersOfEtcd(t *testing.T) {
 
 // Each download takes longer than the interval of the checks and than the lock's timeout, and the users never rest.
 func TestLargeEtcdWithChangingUsers(t *testing.T) {
+	testLargeEtcd(t, 100, 170) // the revisions of one download fill several batches
+	testLargeEtcd(t, 20, 110)  // one batch has revisions from before and long after a check
+}
+
+// testLargeEtcd writes rate revisions a second for 300 seconds. The backup must hold those of the second named by reached.
+func testLargeEtcd(t *testing.T, rate int64, reached int) {
 	simulate(t, func(f *fixture) {
 		const download = time.Minute
 		stop := f.start()
@@ -101,10 +107,10 @@ func TestLargeEtcdWithChangingUsers(t *testing.T) {
 		var earlier int64
 		for i := range 300 {
 			f.setAuth(fmt.Sprintf("%03d", i))
-			for range 100 { // a download's revisions fill several batches
+			for range rate {
 				f.source.write()
 			}
-			if time.Sleep(time.Second); i == 170 {
+			if time.Sleep(time.Second); i == reached {
 				earlier = f.source.revision()
 			}
 		}
@@ -117,8 +123,8 @@ func TestLargeEtcdWithChangingUsers(t *testing.T) {
 		}
 		f.must(stop()) // during a download
 		got, _, err := f.restore(f.target, Point{})
-		if f.must(err); got.Rev < earlier || got.Auth < fmt.Sprintf("%03d", (got.Rev-2)/100-10) {
-			f.Errorf("restored revision %d with the users %q; the source had revision %d two downloads ago", got.Rev, got.Auth, earlier)
+		if f.must(err); got.Rev < earlier || got.Auth < fmt.Sprintf("%03d", (got.Rev-2)/rate-10) {
+			f.Errorf("restored revision %d with the users %q; want at least revision %d", got.Rev, got.Auth, earlier)
 		}
 		if ranges := f.wantIntact(f.target); ranges[0].Bases != 1 {
 			f.Errorf("the backup took %d bases", ranges[0].Bases)
