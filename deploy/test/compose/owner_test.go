@@ -52,7 +52,7 @@ func TestSecondClone(t *testing.T) {
 	forgetOwner()
 	refused(second, "an unknown directory", start)
 	in(link, compose+" up --no-start certs") // for a service with dependencies, Compose 1.29 would wait until they have run
-	refused(second, "/", start) // Compose 1.29 records the link's target, and later versions record the link
+	refused(second, "/", start)              // Compose 1.29 records the link's target, and later versions record the link
 	in(first, start)
 
 	defer c.docker("rmi", "--force", c.imageID())
