@@ -56,7 +56,7 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 service:
-  type: ClusterIP
+  type: ClusterIP # NodePort and LoadBalancer require networkPolicy.clients
   annotations: {}
 
 # With gateways, the client Service leads to them instead of the members.
@@ -130,9 +130,12 @@ migrate:
   # A Secret with a client certificate for etcd: tls.crt, tls.key and ca.crt.
   tlsSecret: ""
 
+# The policies have no effect unless the cluster's network plugin enforces them.
 networkPolicy:
   enabled: true
-  # The peers that may reach the client port and the metrics port. An empty list admits every address.
+  # The peers that may reach the client port and the metrics port, as in the "from" of a NetworkPolicy.
+  # An empty list admits the pods of the release's namespace, which is [{podSelector: {}}]. Every address is
+  # [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}, {ipBlock: {cidr: "::/0"}}].
   clients: []
   monitoring:
     - namespaceSelector:

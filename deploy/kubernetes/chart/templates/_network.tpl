@@ -4,6 +4,8 @@
 {{- $values := $root.Values }}
 {{- $component := last . }}
 {{- $usesBucket := get (dict "member" $values.restore.from "backup" $values.backup.to) $component }}
+{{- /* A rule with an empty "from" would admit every address. */}}
+{{- $ownNamespace := list (dict "podSelector" dict) }}
 {{- if $values.networkPolicy.enabled }}
 ---
 apiVersion: networking.k8s.io/v1
@@ -15,13 +17,11 @@ spec:
   policyTypes: [Ingress{{ if not $usesBucket }}, Egress{{ end }}]
   ingress:
     - ports: [{port: 2381}]
-      from: {{ toJson $values.networkPolicy.monitoring }}
+      from: {{ $values.networkPolicy.monitoring | default $ownNamespace | toJson }}
     {{- if ne $component "backup" }}
     - ports: [{port: 2379}]
-      {{- with $values.networkPolicy.clients }}
-      from: {{- toYaml . | nindent 8 }}
+      from: {{- $values.networkPolicy.clients | default $ownNamespace | toYaml | nindent 8 }}
         {{- include "quartet.peers" (list $root "member" "backup" "tool") }}
-      {{- end }}
     {{- end }}
     {{- if eq $component "member" }}
     - ports: [{port: 2380}]
