@@ -22,11 +22,10 @@ func certsCommand() *cobra.Command {
 		Long: `Creates a CA in --dir, or uses the CA that is already there, and issues these certificates:
 
   server      for a gateway's client port (--cert-file, --key-file)
-  peer        for connections between members (--peer-cert-file, --peer-key-file); also set
-              --peer-cert-allowed-cn quartet-member, or members accept user certificates as peers
+  peer        for connections between members (--peer-cert-file, --peer-key-file)
   consensusd, stored, leased, gatewayd, nats
               for separate daemons; each certificate names its role (--tls-cert, --tls-key)
-  user-NAME   for clients; the common name is the user name
+  user-NAME   for clients; the common name is the user name; the peer port refuses these certificates
 
 The certificates expire with the CA, and a new CA lasts 100 years.
 Without --hosts, they keep the names of an existing server certificate.
@@ -75,7 +74,7 @@ func makeCerts(out io.Writer, dir string, hosts, users []string) error {
 		if user == "" || filepath.Base(user) != user {
 			return fmt.Errorf("--users=%s: a user name must be a valid file name", user)
 		}
-		all = append(all, certs.Request{File: "user-" + user, CommonName: user})
+		all = append(all, certs.Request{File: "user-" + user, CommonName: user, Roles: []string{certs.RoleUser}})
 	}
 	fmt.Fprintln(out, filepath.Join(dir, "ca.crt"))
 	for _, r := range all {

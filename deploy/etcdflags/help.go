@@ -83,7 +83,7 @@ var topics = []struct {
 		{"peer-trusted-ca-file", "", "CA certificates that peer certificates are verified against"},
 		{"peer-client-cert-auth", "false", "require a certificate from connecting members"},
 		{"peer-crl-file", "", "revocation list for peer certificates, in PEM or DER format"},
-		{"peer-cert-allowed-cn", "", "comma-separated common names; a peer certificate must have one of them"},
+		{"peer-cert-allowed-cn", "", "comma-separated common names; a peer certificate must have one of them; empty allows every certificate except a user's from quartet certs"},
 		{"peer-cert-allowed-hostname", "", "comma-separated host names; a peer certificate must be valid for one of them"},
 		{"peer-skip-client-san-verification", "false", "do not check a connecting member's address against its certificate"},
 	}},

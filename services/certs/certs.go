@@ -31,6 +31,9 @@ const (
 // authorityName is the base name of the authority's files.
 const authorityName = "ca"
 
+// authorityCommonName is the common name of a new CA. IsUser recognizes existing certificates by it.
+const authorityCommonName = "Quartet development CA"
+
 // Authority signs certificates.
 type Authority struct {
 	dir  string
@@ -71,7 +74,7 @@ func (a *Authority) create() error {
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return err
 	}
-	template, err := template(pkix.Name{CommonName: "Quartet development CA"}, time.Now().AddDate(authorityYears, 0, 0))
+	template, err := template(pkix.Name{CommonName: authorityCommonName}, time.Now().AddDate(authorityYears, 0, 0))
 	if err != nil {
 		return err
 	}

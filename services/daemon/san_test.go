@@ -39,7 +39,8 @@ func TestPeerMustConnectFromAnAddressInItsCertificate(t *testing.T) {
 			ca, err := certs.Open(dir)
 			must(err)
 			issue := func(file string, hosts ...string) transport.TLSInfo {
-				_, err := ca.Issue(certs.Request{File: file, CommonName: file, Hosts: hosts})
+				// Without a role or a host, the certificate would be a user's.
+				_, err := ca.Issue(certs.Request{File: file, CommonName: file, Roles: []string{RoleConsensusd}, Hosts: hosts})
 				must(err)
 				return transport.TLSInfo{
 					CertFile: filepath.Join(dir, file+".crt"), KeyFile: filepath.Join(dir, file+".key"),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -19,14 +20,15 @@ import (
 // HandshakeTimeout closes silent connections, which count against the connection limit.
 const HandshakeTimeout = 10 * time.Second
 
-// tlsListener accepts TLS connections from other daemons. It checks revocation and the caller's
-// address during the handshake, so that a refused caller receives a TLS alert that it can log. etcd's
-// listener makes these checks afterwards and closes the connection silently.
+// tlsListener accepts TLS connections from other daemons. It checks the caller's certificate and address
+// during the handshake, so that a refused caller receives a TLS alert that it can log. etcd's listener
+// checks revocation and the address afterwards, and closes the connection silently.
 type tlsListener struct {
 	net.Listener
-	port      *trust.Port
-	verifySAN bool
-	log       *slog.Logger
+	port       *trust.Port
+	verifySAN  bool
+	allowedCNs []string
+	log        *slog.Logger
 	// warnings reports failed handshakes, and delays reports slow ones.
 	warnings, delays dial.HandshakeWarnings
 	// ctx ends when the listener is closed, which aborts pending handshakes.
@@ -42,7 +44,7 @@ func NewListener(lis net.Listener, info *transport.TLSInfo, log *slog.Logger) (n
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	return &tlsListener{
-		Listener: lis, port: port,
+		Listener: lis, port: port, allowedCNs: info.AllowedCNs,
 		verifySAN: !info.SkipClientSANVerify, log: log, ctx: ctx, cancel: cancel,
 	}, nil
 }
@@ -78,6 +80,9 @@ func (c *pendingTLS) handshake() (*tls.Conn, error) {
 				return err
 			}
 		}
+		if err := refuseUser(state.PeerCertificates, l.allowedCNs); err != nil {
+			return err
+		}
 		if !l.verifySAN {
 			return nil
 		}
@@ -86,6 +91,9 @@ func (c *pendingTLS) handshake() (*tls.Conn, error) {
 	secure := tls.Server(c.Conn, config)
 	err := secure.HandshakeContext(l.ctx)
 	l.port.Record(secure, err)
+	if _, plaintext := errors.AsType[tls.RecordHeaderError](err); plaintext {
+		err = fmt.Errorf("%w; a daemon that calls this port needs --tls-cert, --tls-key and --tls-ca, and a member needs an https peer URL", err)
+	}
 	if err != nil {
 		l.warnings.Log(l.log, "rejected a peer connection: the TLS handshake failed", c.RemoteAddr().String(), err)
 		return nil, err
