@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/xml"
 	"errors"
+	"io"
 	"log/slog"
 	"os"
 	"slices"
@@ -61,6 +62,41 @@ func TestRatiosAreToTheBetterEtcd(t *testing.T) {
 	addRatios(rows)
 	if rows[0].SpeedRatio != 2 || rows[0].CPURatio != 0.5 {
 		t.Errorf("ratios %v and %v, want 2 and 0.5", rows[0].SpeedRatio, rows[0].CPURatio)
+	}
+}
+
+func TestResultsOfSplitClustersSayThatTheyLackTLS(t *testing.T) {
+	for target, split := range map[string]bool{"split": true, "split:pebble": true, "compact": false} {
+		rows := []Row{{Workload: "put", Target: target, PerSecond: 1}}
+		points := []Point{{Row: rows[0]}}
+		kind := harness.Kind(target)
+		for name, write := range map[string]func(io.Writer) error{
+			"table":       func(w io.Writer) error { return WriteMarkdown(w, DefaultConfig(), rows) },
+			"plot":        func(w io.Writer) error { return Plot(w, rows) },
+			"growth":      func(w io.Writer) error { return WriteGrowth(w, points) },
+			"growth plot": func(w io.Writer) error { return PlotGrowth(w, points) },
+			"counts":      func(w io.Writer) error { return writeCounts(w, []countLine{{target: target}}, false) },
+			"leases":      func(w io.Writer) error { return WriteLeases(w, DefaultLeases(), []LeaseCosts{{Target: kind}}) },
+			"meanwhile": func(w io.Writer) error {
+				return WriteMeanwhile(w, DefaultMeanwhile(), []Interference{{Event: "list", Target: target}})
+			},
+		} {
+			var out strings.Builder
+			must(t, write(&out))
+			if strings.Contains(out.String(), splitNote) != split {
+				t.Errorf("%s of %s:\n%s", name, target, &out)
+			}
+		}
+		var out strings.Builder
+		must(t, WriteCSV(&out, rows))
+		if !strings.Contains(out.String(), ",daemon_tls\n") || strings.HasSuffix(out.String(), ",false\n") != split {
+			t.Errorf("CSV of %s:\n%s", target, &out)
+		}
+	}
+	var out strings.Builder
+	must(t, WriteGateways(&out, DefaultGateways(), nil))
+	if !strings.Contains(out.String(), splitNote) {
+		t.Errorf("gateways:\n%s", &out)
 	}
 }
 

@@ -36,7 +36,8 @@ the permission to read and write them. It removes its keys and leases at the end
 
 With --targets, it starts the clusters, alternates between them, and also measures the servers' CPU time per
 operation, their peak memory and their use of the disk. These figures require Linux. The clusters keep their data in
-$TMPDIR. With --compare-engines, it starts one cluster for each storage engine.`,
+$TMPDIR. With --compare-engines, it starts one cluster for each storage engine. The daemons of the target split
+run without TLS, as with "quartet up --split --tls=false".`,
 		Example: "  quartet bench --endpoints 127.0.0.1:2379 --workloads put,get\n" +
 			"  quartet bench --endpoints 127.0.0.1:2379 --workloads get --keys 100 --rate 1000 --duration 15s\n" +
 			"  quartet bench --compare-engines all --workloads put,get\n" +

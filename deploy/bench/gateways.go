@@ -145,6 +145,7 @@ func (c *Gateways) measure(ctx context.Context, f *fixture) (w Work, err error) 
 // WriteGateways writes a table.
 func WriteGateways(out io.Writer, cfg Gateways, all []Work) error {
 	caption := fmt.Sprintf("%d members, %d watchers of %d keys on each gateway, %d puts per second; CPU in ms per second, summed over the processes of each daemon; median of %d\n\n", cfg.Members, cfg.Watchers, cfg.Keys, cfg.Rate, cfg.Rounds)
+	caption += splitNote + "\n\n"
 	return writeTable(out, caption, "gateways | events/s | "+strings.Join(roles, " | "), all, func(w Work) string {
 		row := fmt.Sprintf("%d | %.0f", w.Gateways, w.Events)
 		for _, role := range roles {

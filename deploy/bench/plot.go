@@ -44,7 +44,8 @@ const (
 // colours tell Quartet from etcd, in grey too.
 var colours = map[string]string{"compact": "#0b5cad", "split": "#4aa8d8", "up": "#009e73", "etcd37": "#d98a00", "etcd34": "#ecc987", "endpoints": "#777"}
 
-// writeSVG draws rows of panels as bars that begin at zero, each with its figure.
+// writeSVG draws rows of panels as bars that begin at zero, each with its figure. If a target is a split cluster,
+// splitNote follows the panels.
 func writeSVG(w io.Writer, targets []string, rows [][]panel) error {
 	var b strings.Builder
 	for i, target := range targets {
@@ -57,6 +58,10 @@ func writeSVG(w io.Writer, targets []string, rows [][]panel) error {
 			bottom = max(bottom, row[i].draw(&b, targets, i*width, top, width))
 		}
 		top = bottom
+	}
+	if slices.ContainsFunc(targets, isSplit) {
+		top += barHeight
+		fmt.Fprintf(&b, `<text x="12" y="%d">%s</text>`+"\n", top, splitNote)
 	}
 	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="10" fill="#222">
 <rect width="100%%" height="100%%" fill="#fff"/>

@@ -111,19 +111,23 @@ func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 	})
 }
 
-// WriteCSV writes the rows with plain numbers: durations in microseconds, memory
-// in bytes.
+// WriteCSV writes the rows with plain numbers: durations in microseconds, and memory in bytes.
+// The column daemon_tls is empty unless the target is a split cluster.
 func WriteCSV(w io.Writer, rows []Row) error {
 	out := csv.NewWriter(w)
 	records := [][]string{{"workload", "target", "ops_per_second", "lowest", "highest", "speed_ratio", "p50_us", "p99_us",
 		"server_cpu_us_per_op", "cpu_ratio", "client_cpu_us_per_op", "peak_rss_bytes", "p999_us", "leader_cpu_us_per_op",
-		"written_bytes_per_op", "data_bytes", "engine"}}
+		"written_bytes_per_op", "data_bytes", "engine", "daemon_tls"}}
 	number := func(f float64) string { return strconv.FormatFloat(f, 'f', 2, 64) }
 	for _, r := range rows {
+		daemonTLS := ""
+		if isSplit(r.Target) {
+			daemonTLS = "false"
+		}
 		records = append(records, []string{r.Workload, r.Target, number(r.PerSecond), number(r.Lowest), number(r.Highest), number(r.SpeedRatio),
 			number(micros(r.P50)), number(micros(r.P99)), number(micros(r.ServerCPU)), number(r.CPURatio), number(micros(r.ClientCPU)),
 			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU)),
-			number(r.written), strconv.FormatInt(r.dataBytes, 10), r.engines})
+			number(r.written), strconv.FormatInt(r.dataBytes, 10), r.engines, daemonTLS})
 	}
 	return out.WriteAll(records)
 }
@@ -166,11 +170,24 @@ func known(f float64, digits int) string {
 	return strconv.FormatFloat(f, 'f', digits, 64)
 }
 
+// splitNote accompanies the results of a split cluster, which the harness starts without TLS.
+const splitNote = "The daemons of a split cluster ran without TLS, as with quartet up --split --tls=false."
+
+// isSplit reports whether a target's name, which may end in an engine, is that of a split cluster.
+func isSplit(target string) bool { return strings.HasPrefix(target, string(harness.Split)) }
+
 // writeTable writes a caption and a Markdown table. In the header and in each row, " | " separates the cells.
+// If a cell names a split cluster, splitNote follows the table.
 func writeTable[R any](w io.Writer, caption, header string, rows []R, format func(R) string) error {
 	text := fmt.Appendf(nil, "%s| %s |\n|%s\n", caption, header, strings.Repeat("---|", 1+strings.Count(header, "|")))
+	hasSplit := false
 	for _, r := range rows {
-		text = fmt.Appendf(text, "| %s |\n", format(r))
+		row := format(r)
+		text = fmt.Appendf(text, "| %s |\n", row)
+		hasSplit = hasSplit || slices.ContainsFunc(strings.Split(row, " | "), isSplit)
+	}
+	if hasSplit {
+		text = fmt.Appendf(text, "\n%s\n", splitNote)
 	}
 	_, err := w.Write(text)
 	return err

@@ -51,7 +51,7 @@ memory. Disk is the number of bytes that they sent to the storage layer. Linux o
 
 The kubernetes scenario updates and lists random values of 8 KiB over mutual TLS, with three watches
 and a compaction every 10 s. The pods scenario does the same with generated pods of 8 to 20 KB.
-A split cluster runs it without TLS, which favors that cluster.
+A split cluster runs every scenario without TLS, which favors that cluster.
 The nodes scenario renews the Lease objects of --nodes nodes with conditional puts, also with three
 watches and compaction, but without TLS.
 The size scenario runs only if --scenarios names it. It loads one member with --pod-bytes of pods and

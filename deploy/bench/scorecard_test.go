@@ -38,7 +38,8 @@ func TestScorecardComparesWithTheRightEtcd(t *testing.T) {
 | w | split | cost | 4 (0.50×) | 8 | 4 |
 | w | split | cost † | 4 (1.00×) | 8 | 4 |
 | w | split | speed † | 500 (0.50×) | 500 | 1000 |
-`
+
+` + splitNote + "\n"
 	if got.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &got, want)
 	}
@@ -54,7 +55,8 @@ func TestScorecardComparesSeparateGatewaysWithACompactMember(t *testing.T) {
 |---|---|---|---|---|---|
 | w | split | speed | 4 (0.50×) | 2 | 8 |
 | w | split | cost ‡ | 4 (2.00×) | 2 | 8 |
-`
+
+` + splitNote + "\n"
 	if got.String() != want {
 		t.Errorf("got\n%s\nwant\n%s", &got, want)
 	}

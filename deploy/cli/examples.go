@@ -11,7 +11,7 @@ const examples = `
 quartet version
 quartet up --members 1 --client-addr 127.0.0.1:12379
 quartet up --initial-keys keys.yaml
-quartet up --split --tls --data-dir split
+quartet up --split --data-dir split
 quartet member --name m1 --data-dir /var/lib/quartet
 quartet member --config-file etcd.yaml --print-config
 quartet member add db4 --peer-urls https://db4:2380

@@ -75,7 +75,11 @@ The data is kept in --data-dir, and a later start continues with it. Ctrl-C stop
 
 With --split, each daemon and a NATS server run as separate processes. The file processes.tsv in the
 data directory lists the name, PID, address and command line of each process, and logs/ holds their
-output. You can kill, pause and restart these processes manually to test failures.`,
+output. You can kill, pause and restart these processes manually to test failures.
+
+These processes accept only callers with a certificate from certs/ in the data directory. A daemon that
+you add needs the --tls-cert, --tls-key and --tls-ca of its kind, which processes.tsv shows.
+Clients need no certificate.`,
 		Args: cobra.NoArgs, SuggestFor: []string{"start", "run", "serve", "server"},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if done, err := source.Load(cmd.OutOrStdout(), c.validate); done || err != nil {
@@ -98,7 +102,8 @@ output. You can kill, pause and restart these processes manually to test failure
 	fs.StringVar(&c.console, "console-addr", consoleAuto, "host:port of the web console; auto is "+consoleDefault+" or a free loopback port, and off with --split; empty disables the console")
 	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
 	stored.AddEngineFlags(fs, &c.engine, &c.options)
-	fs.BoolVar(&c.tls, "tls", false, "with --split, use mutual TLS between the processes; the certificates are generated in --data-dir")
+	fs.BoolVar(&c.tls, "tls", true, "with --split, use mutual TLS between the processes, with certificates that are generated in --data-dir; "+
+		"--tls=false lets every local program read and write all data, even with auth")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
 	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file", "initial-keys")
 	c.compaction.AddFlags(fs)

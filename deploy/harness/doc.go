@@ -16,6 +16,9 @@
 //	etcd34   the etcd on the PATH (Debian's 3.4); one process per member
 //	running  an existing cluster at Options.Endpoints; the harness controls no processes
 //
+// The daemons of a split cluster use TLS only if Options.Args contains "--tls". Without TLS, a test can call a
+// daemon or intercept its traffic, and a benchmark measures the same for every release.
+//
 // The servers never run in the caller's process. Their resource usage can therefore be read from /proc
 // without including the client's.
 //

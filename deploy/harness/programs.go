@@ -98,6 +98,9 @@ func (c *Cluster) planUp() error {
 	}
 	if c.opts.Kind == Split {
 		argv = append(argv, "--split")
+		if !slices.Contains(c.opts.Args, "--tls") {
+			argv = append(argv, "--tls=false")
+		}
 	}
 	c.add("quartet", append(argv, c.opts.Args...))
 	for i := range c.opts.Gateways {

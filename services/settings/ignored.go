@@ -96,7 +96,15 @@ func IgnoredFlags(fs *pflag.FlagSet) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf("--%s is given more than once; all values but the last are ignored", f.Name))
 		}
 		needed := fs.Lookup(prerequisites[f.Name])
-		if needed != nil && isDefault(needed) && !isDefault(f) {
+		if needed == nil || !isDefault(needed) {
+			return
+		}
+		requested := !isDefault(f)
+		if f.Name == "tls" {
+			// The flag is on by default, but whoever sets it expects TLS. The output of --print-config sets both flags.
+			requested = f.Changed && isDefault(f) && !needed.Changed
+		}
+		if requested {
 			warnings = append(warnings, fmt.Sprintf("--%s is ignored without --%s", f.Name, needed.Name))
 		}
 	})
