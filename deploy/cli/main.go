@@ -27,6 +27,7 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/services/version"
 )
 
@@ -52,7 +53,7 @@ func Main() {
 	os.Args = keytext.HideArguments(os.Args) // /debug/vars and /debug/pprof/cmdline serve os.Args to everyone
 	cmd, err := root.ExecuteC()
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
-		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, err).Error()))
+		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, settings.WithoutPassword(err)).Error()))
 	}
 	os.Exit(exitCode(cmd, err))
 }

@@ -102,7 +102,8 @@ func Register(fs *pflag.FlagSet) *Flags {
 const experimental = "experimental-"
 
 // Config reads the flags and their variables in environ, which has the form of os.Environ, or else the
-// configuration file. It names unused input in Warnings or WithoutEffect, and returns all violations at once.
+// configuration file. It names unused input in Warnings or WithoutEffect, and returns all violations at once,
+// unless an unusable password prevents the checks.
 // The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
 	c := Config{values: make(map[string]string), Origins: settings.Origins{}, Gateway: gatewayd.DefaultConfig()}
@@ -119,6 +120,9 @@ func (f *Flags) Config(environ []string) (Config, error) {
 		problems = append(problems, invalid...)
 	}
 	c.Warnings = append(c.Warnings, settings.IgnoredFlags(f.fs)...)
+	if err := settings.CheckPasswords(f.fs); err != nil {
+		return c, c.Origins.Explain(errors.Join(append(problems, err)...))
+	}
 	for _, row := range table {
 		set := f.fs.Lookup(row.name)
 		v, err := row.canonical(set.Value.String())

@@ -139,7 +139,7 @@ func (f *Flags) setFromFile(set *pflag.Flag, e settings.Entry) error {
 			v = time.Duration(nanoseconds).String()
 		}
 	}
-	return f.fs.Set(set.Name, v)
+	return settings.WithoutPassword(f.fs.Set(set.Name, v))
 }
 
 // withoutExponent rewrites a whole number in floating-point notation, such as the 8.589934592e+09

@@ -178,7 +178,7 @@ func Main(cmd *cobra.Command) {
 	settings.NoteRepeatedFlags(cmd.Flags(), os.Args[1:])
 	if err := cmd.Execute(); err != nil {
 		if _, logged := errors.AsType[LoggedError](err); !logged {
-			fmt.Fprintf(os.Stderr, "%s: %s\n", cmd.Name(), keytext.HidePasswords(err.Error()))
+			fmt.Fprintf(os.Stderr, "%s: %s\n", cmd.Name(), keytext.HidePasswords(settings.WithoutPassword(err).Error()))
 		}
 		os.Exit(1)
 	}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/socket"
 	"github.com/quartet-kv/quartet/services/version"
 )
@@ -185,7 +186,7 @@ func (g *GRPC) Dial(addr string, class Class) (grpc.ClientConnInterface, error) 
 	}
 	target := addr
 	if len(addr) < 5 || addr[:5] != "unix:" {
-		target = "passthrough:///" + addr
+		target = "passthrough:///" + keytext.HidePasswords(addr) // gRPC logs the target, and cannot dial one with a password
 	}
 	var failures HandshakeWarnings
 	warn := func(addr string, err error) {

@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // Entry is one value of a file.
@@ -155,21 +157,22 @@ func Set(fs *pflag.FlagSet, flag string, values []string) error {
 	}
 	for _, v := range values {
 		if err := fs.Set(flag, v); err != nil {
-			return err
+			return WithoutPassword(err)
 		}
 	}
 	return nil
 }
 
-// node is a flag's value in YAML, as Set takes it.
+// node returns a flag's value in YAML, as Set takes it, but without secrets. A list with an unusable password becomes
+// one value, because the password may span several items.
 func node(f *pflag.Flag) *yaml.Node {
 	list, ok := f.Value.(interface{ GetSlice() []string })
-	if !ok {
-		return scalar(f.Value.String())
+	if !ok || keytext.CheckPassword(f.Name, text(f)) != nil {
+		return scalar(keytext.HideSetting(f.Name, text(f)))
 	}
 	seq := &yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
 	for _, v := range list.GetSlice() {
-		seq.Content = append(seq.Content, scalar(v))
+		seq.Content = append(seq.Content, scalar(keytext.HideSetting(f.Name, v)))
 	}
 	return seq
 }
@@ -189,7 +192,7 @@ type Row struct {
 	Comment string
 }
 
-// Write writes the values of flags in the form of a file.
+// Write writes the values of flags in the form of a file. It hides their secrets.
 func Write(out io.Writer, rows []Row) error {
 	top := &yaml.Node{Kind: yaml.MappingNode}
 	sections := map[string]*yaml.Node{"": top}

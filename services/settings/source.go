@@ -44,11 +44,15 @@ func New(command string, fs *pflag.FlagSet) *Source {
 
 // Load sets the flags that are not on the command line, runs the checks, and reports every violation with the origin
 // of its value. With --print-config it writes the configuration to out, followed by the warnings as comments, and done
-// is true. Otherwise the caller must call LogWarnings.
+// is true. Otherwise the caller must call LogWarnings. The checks do not run if a flag has an unusable password.
 func (s *Source) Load(out io.Writer, checks ...func() error) (done bool, err error) {
 	err = s.from.SetFromVariables(s.fs, "QUARTET_"+s.command+"_", Variables(os.Environ(), "QUARTET_"))
 	if s.file != "" {
 		err = errors.Join(err, s.fromFile())
+	}
+	if unusable := CheckPasswords(s.fs); unusable != nil {
+		err = errors.Join(err, s.from.Explain(unusable))
+		checks = nil
 	}
 	for _, check := range checks {
 		err = errors.Join(err, s.from.Explain(check()))

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -8,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // emptyIsAValue lists the variables whose empty value has a meaning in earlier releases. The first disables the console.
@@ -67,7 +70,7 @@ func (o Origins) SetFromVariables(fs *pflag.FlagSet, prefix string, env map[stri
 		o[f.Name] = name
 		err := fs.Set(f.Name, v)
 		if err != nil {
-			all = append(all, fmt.Errorf("%s=%s: %w", name, v, errors.Unwrap(err)))
+			all = append(all, cmp.Or(o.Explain(keytext.CheckPassword(f.Name, v)), fmt.Errorf("%s=%s: %w", name, v, errors.Unwrap(err))))
 		}
 	})
 	return errors.Join(all...)

@@ -24,6 +24,8 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/quartet-kv/quartet/services/keytext"
 )
 
 // Config says where spans go.
@@ -56,13 +58,14 @@ func (c *Config) Validate() error {
 // tracer is the process' own; nil while nothing is reported.
 var tracer atomic.Pointer[trace.Tracer]
 
-// Start reports from now on until stop, which sends what is left. Spans that a collector
-// does not take wait in a bounded queue, and are dropped beyond it.
+// Start sends spans to the collector until stop is called, which flushes the remaining spans. While the collector is
+// unavailable, spans wait in a bounded queue, and are dropped if it is full.
 func Start(ctx context.Context, c Config) (stop func(context.Context) error, err error) {
 	if c.Address == "" {
 		return func(context.Context) error { return nil }, nil
 	}
-	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpoint(c.Address), otlptracegrpc.WithInsecure())
+	target := keytext.HidePasswords(c.Address) // gRPC logs the target, and uses no password
+	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpoint(target), otlptracegrpc.WithInsecure())
 	if err != nil {
 		return nil, fmt.Errorf("--trace-addr=%s: %w", c.Address, err)
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // Every secret that the test chooses begins with one of these words. The member list of etcd's API returns advertised
-// URLs unchanged. --print-config writes a file that must work, so it keeps the URLs that have an effect.
+// URLs unchanged.
 const (
 	secret       = "HUSH"
 	inURL        = "INURL"
@@ -130,7 +130,7 @@ func TestNoOutputRevealsASecret(t *testing.T) {
 			s.writeFiles()
 			var servers []*server
 			for _, line := range lines {
-				s.check("--print-config", s.succeed(sharedVariables+line+" --print-config"), inURL, inMemberList)
+				s.check("--print-config", s.succeed(sharedVariables+line+" --print-config"))
 				servers = append(servers, s.start(sharedVariables+line))
 			}
 			for _, process := range servers {
