@@ -15,7 +15,7 @@
 //   - No endpoint serves an empty store or an earlier revision, or lacks a write that was acknowledged after a loss (canary.go).
 //   - No compact member is ready without a vote or a store (monitor.go).
 //   - With auth, no endpoint serves a client without a token, with one of a former cluster or of a replaced key (auth.go),
-//     or with a revoked one (password.go).
+//     or with a revoked one (password.go). No watcher of a deleted user receives a later write (revocation.go).
 //   - A separate gateway has the limit of compact members (monitor.go).
 //   - No leader forgets its term, and no store's hash differs from that of the majority (records.go).
 //   - No member reports a conflict of logs, unless writes were lost (records.go).

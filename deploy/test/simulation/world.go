@@ -203,6 +203,7 @@ func (w *world) operate() {
 	o.checkHandover()
 	o.checkFrozenClients()
 	o.checkShortage()
+	o.checkRevocation()
 	o.checkKeyReplacement()
 }
 

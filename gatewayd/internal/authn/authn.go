@@ -17,6 +17,7 @@
 //   - Any other call trusts the copy for a term after a round has confirmed it. A change of users or roles is
 //     acknowledged only after the longest term of all gateways (term.go). confirm.go runs the rounds, and defines the
 //     fallbacks without a quorum.
+//   - An established watcher needs no round, because the change feed waits until the copy has each version (Follow).
 //
 // # Tokens
 //

@@ -133,3 +133,21 @@ func TestCopyOfUsersDependsOnTheStoresPosition(t *testing.T) {
 		t.Errorf("the copy depends on %v; %v", dependency, err)
 	}
 }
+
+func TestChangeFeedWaitsForTheUsersOfItsPosition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g, stores := staleGateway(t)
+		stores.unreachable.Store(true)
+		followed := make(chan error, 1)
+		go func() { followed <- g.Follow(t.Context(), stores.now.Load().Version, logid.ID{Index: 1}) }()
+		time.Sleep(time.Minute) // synctest's clock: several reads time out
+		if len(followed) > 0 {
+			t.Fatal("the change feed continues with outdated users")
+		}
+		stores.unreachable.Store(false)
+		err := <-followed
+		if err != nil || !g.Rules().Enabled {
+			t.Errorf("got %v, and enabled is %t", err, g.Rules().Enabled)
+		}
+	})
+}

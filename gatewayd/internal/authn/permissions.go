@@ -3,6 +3,7 @@ package authn
 import (
 	"context"
 	"errors"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -12,12 +13,14 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
 // This file has the checks of key permissions that no store makes: for watches, cached reads and leases.
 
-// Watch returns an error unless the caller may watch a range.
+// Watch returns an error unless the caller may watch a range. It records the user of the stream's token for Watcher.
 func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
 	s, err := g.confirmedOrStale(ctx, needsNothing)
 	if err == nil && s.Version < g.announced.Load() {
@@ -31,7 +34,51 @@ func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
 	if err != nil {
 		return err
 	}
+	if in, ok := ctx.Value(streamKey{}).(*stream); ok {
+		in.user.Store(&caller.User)
+	}
 	return s.Read(caller, key, end)
+}
+
+// Watcher returns the caller of a stream that Watch has admitted. Its token may have expired or have been revoked since,
+// because only the loss of a permission ends a watcher. A stream that was admitted without auth is anonymous, unless its
+// certificate names a user.
+func (g *Guard) Watcher(ctx context.Context) auth.Caller {
+	caller := auth.Caller{Revision: auth.AnyRevision}
+	in, hasToken := ctx.Value(streamKey{}).(*stream)
+	switch {
+	case hasToken && in.user.Load() != nil:
+		caller.User = *in.user.Load()
+	case !hasToken && g.CertNames:
+		caller.User = commonName(ctx)
+	}
+	return caller
+}
+
+// Recheck returns an error unless the caller of a stream that Watch has admitted may still watch a range.
+func (g *Guard) Recheck(ctx context.Context, key, end []byte) error {
+	return g.state.Load().Read(g.Watcher(ctx), key, end)
+}
+
+// Rules returns the copy of the users and roles, or nil before it is loaded. Each change returns another pointer.
+func (g *Guard) Rules() *auth.State { return g.state.Load() }
+
+// Follow receives the version of the users and roles at a position of the change feed, and waits until the copy has that
+// version. It fails only if ctx ends.
+func (g *Guard) Follow(ctx context.Context, version uint64, at logid.ID) error {
+	g.Heard(version)
+	for pause := time.Duration(0); ; pause = refreshPause {
+		if s := g.state.Load(); s != nil && s.Version >= version {
+			return nil
+		}
+		err := clock.Sleep(ctx, pause)
+		if err != nil {
+			return err
+		}
+		limited, cancel := g.Edge.Limit(ctx)
+		_, _ = g.refresh(limited, store.FloorAt(at, 0)) // the next pass sees the result
+		cancel()
+	}
 }
 
 // MayRead says whether the caller may read a range, as of a version of users and

@@ -77,8 +77,9 @@ func (g *Guard) token(ctx context.Context, s *auth.State, u *auth.User) (string,
 // was opened does not expire for that stream, but it can be revoked.
 type stream struct {
 	opened   auth.Instant
-	admitted atomic.Bool // the token was found valid during the stream
-	login    *auth.User  // see loginOf
+	admitted atomic.Bool            // the token was found valid during the stream
+	login    *auth.User             // see loginOf
+	user     atomic.Pointer[string] // see Watcher
 	// inheritedKey has signed the token of a stream that was opened during an upgrade. It stays valid until its
 	// replacement ends the stream, because clientv3 does not log in again when the creation of a watcher fails.
 	inheritedKey []byte

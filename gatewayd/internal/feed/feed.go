@@ -20,8 +20,9 @@ import (
 
 // Consumers receive the change feed.
 type Consumers struct {
-	// AuthVersion receives the version of users and roles. It must not block.
-	AuthVersion func(version uint64)
+	// AuthVersion receives the version of the users and roles at each position. It returns once the gateway has that
+	// version, so that the hub checks its watchers against it before they get the events.
+	AuthVersion func(ctx context.Context, version uint64, at logid.ID) error
 	// DependOn receives each position of the feed before the other consumers do.
 	DependOn func(logid.ID)
 	// Cache is nil if the cache is disabled.
@@ -85,10 +86,15 @@ type sink struct {
 	revision int64       // of the last batch or Reset
 }
 
+// Accept passes a batch to the consumers.
 func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 	s.revision = b.Revision
-	s.DependOn(logid.FromProto(b.At))
-	s.AuthVersion(b.AuthRevision)
+	at := logid.FromProto(b.At)
+	s.DependOn(at)
+	err := s.AuthVersion(ctx, b.AuthRevision, at)
+	if err != nil {
+		return err
+	}
 	if s.Cache != nil {
 		if err := s.Cache.Accept(b); err != nil {
 			return err
@@ -97,6 +103,7 @@ func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 	return s.Hub.Accept(ctx, b)
 }
 
+// Reset tells the consumers that the feed continues at p.
 func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 	// If the gateway continued, reads would wait for revisions that no longer exist while it looks healthy.
 	if floor := s.floor.Revision(); p.At.Epoch > s.epoch && p.Revision < min(floor, s.revision) {
@@ -104,7 +111,10 @@ func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 	}
 	s.epoch, s.revision = p.At.Epoch, p.Revision
 	s.DependOn(p.At)
-	s.AuthVersion(p.AuthRevision)
+	err := s.AuthVersion(ctx, p.AuthRevision, p.At)
+	if err != nil {
+		return err
+	}
 	if s.Cache != nil {
 		s.Cache.Reset(p)
 	}

@@ -28,6 +28,8 @@ type Deps struct {
 	Conn grpc.ClientConnInterface
 	// Identity is the metadata that makes a call the caller's.
 	Identity func(context.Context) (metadata.MD, error)
+	// Authorize returns an error unless the caller may watch a range. Recheck repeats that check for an admitted caller.
+	Authorize, Recheck func(ctx context.Context, key, end []byte) error
 	// UntilStop is rpc.Edge's.
 	UntilStop func(context.Context, func(context.Context) error) error
 }
@@ -146,14 +148,24 @@ func (e *election) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*
 
 // Observe sends each new leader of an election. etcd's client buffers the events of its watch without a limit, so it gets
 // none while the caller does not read.
+//
+// etcd's implementation ends without an error if its read or its watch fails. Observe keeps that for a caller who never had
+// the permission, and otherwise reports the loss of it.
 func (e *election) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
+	ctx, prefix := stream.Context(), string(r.Name)+"/"
+	key, end := []byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))
+	denied := e.d.Authorize(ctx, key, end)
 	paced := observer{stream, make(chan struct{}, 1)}
-	c, err := e.d.client(stream.Context(), paced.sending)
+	c, err := e.d.client(ctx, paced.sending)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	return v3election.NewElectionServer(c).Observe(r, paced)
+	err = v3election.NewElectionServer(c).Observe(r, paced)
+	if err != nil || denied != nil {
+		return err
+	}
+	return e.d.Recheck(ctx, key, end)
 }
 
 // observer keeps a token in sending while it sends.

@@ -6,7 +6,7 @@
 // A watcher receives every event in its key range from its start revision on, in order and exactly once. All events
 // of a transaction are in one response, which is split only if the watcher allows fragments or if the response does
 // not fit in memory (streamed.go). If that is impossible, the watcher is canceled as compacted or its stream ends.
-// A client that does not read delays no other client.
+// A client that does not read delays no other client. A watcher that loses its permission is canceled (revoke.go).
 //
 // A response with events has all of the watcher's events up to the revision of its header. The only exception is etcd's:
 // a backlog is split after 1,000 revisions, and such a response has the current revision. A backlog is also split at the

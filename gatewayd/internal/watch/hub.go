@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/daemon"
@@ -57,6 +58,10 @@ type Deps struct {
 	// client sent it but for an empty key, which is "\0". Its error's text is
 	// the reason that the client sees. Nil allows everything. It may block.
 	Authorize func(ctx context.Context, key, rangeEnd []byte) error
+	// Rules returns the gateway's latest copy of the users and roles, and Caller the user of a stream that Authorize has
+	// admitted. They must not block. If Rules is nil, a watcher keeps its permission.
+	Rules  func() *auth.State
+	Caller func(ctx context.Context) auth.Caller
 	// MayReopen reports whether the client of ctx could open another stream and watch the ranges there. Nil means that it
 	// could. It must not block.
 	MayReopen func(ctx context.Context, ranges iter.Seq2[[]byte, []byte]) bool
@@ -100,7 +105,8 @@ type Hub struct {
 	compact int64
 	ring    ring
 	origins origins
-	loginAt dueTime // when the last stream with a login was opened
+	loginAt dueTime     // when the last stream with a login was opened
+	rules   *auth.State // with which all watchers were last checked
 
 	streams     map[*stream]struct{}
 	index       *index[*watcher]       // the synced watchers

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/watch"
+	"github.com/quartet-kv/quartet/services/auth"
 )
 
 func TestEveryFormOfAWatchIsCheckedAgain(t *testing.T) {
@@ -34,5 +35,47 @@ func TestEveryFormOfAWatchIsCheckedAgain(t *testing.T) {
 		if !got.Canceled || got.CancelReason != rpctypes.ErrGRPCInvalidAuthToken.Error() {
 			t.Fatalf("%v: got %v", r, got)
 		}
+	}
+}
+
+// withRules lets a test replace the users and roles. All clients are anonymous.
+func withRules(rules *atomic.Pointer[auth.State]) option {
+	rules.Store(&auth.State{})
+	return func(_ *watch.Config, d *watch.Deps) {
+		d.Rules = rules.Load
+		d.Caller = func(context.Context) auth.Caller { return auth.Anonymous }
+	}
+}
+
+func TestRevokedWatcherGetsNoEventOfTheBatch(t *testing.T) {
+	var rules atomic.Pointer[auth.State]
+	w := newWorld(t, withRules(&rules))
+	w.put(put("a", "1"))
+	c := w.client()
+	c.watch(key("a"))
+	rules.Store(&auth.State{Enabled: true})
+	w.put(put("a", "2"))
+	if got := c.recv(); !got.Canceled || got.CancelReason != rpctypes.ErrGRPCUserEmpty.Error() {
+		t.Fatalf("got %v", got)
+	}
+	w.put(put("a", "3"))
+	c.silent()
+}
+
+func TestPermissionThatIsLostDuringACreateRefusesIt(t *testing.T) {
+	var rules atomic.Pointer[auth.State]
+	var w *world
+	w = newWorld(t, withRules(&rules), func(_ *watch.Config, d *watch.Deps) {
+		d.Authorize = func(context.Context, []byte, []byte) error {
+			rules.Store(&auth.State{Enabled: true})
+			w.put(put("a", "2"))
+			return nil
+		}
+	})
+	w.put(put("a", "1"))
+	c := w.client()
+	c.create(key("a"))
+	if got := c.recv(); !got.Created || !got.Canceled {
+		t.Fatalf("got %v", got)
 	}
 }

@@ -180,6 +180,9 @@ func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision
 	if r.StartRevision < 0 {
 		return nil, rpctypes.ErrCompacted.Error()
 	}
+	if denied == nil {
+		denied = h.recheck(s, r)
+	}
 	if denied != nil {
 		return nil, denied.Error()
 	}
