@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -16,14 +15,14 @@ import (
 	"github.com/quartet-kv/quartet/services/daemon"
 )
 
-// Command is a gateway's command line.
+// Command returns the command line of a separate gateway, which inherits the members' settings and enforces their guards.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	cfg.Inherit = true
 	cfg.RootPassword = os.Getenv("QUARTET_GATEWAYD_ROOT_PASSWORD") // no flag, which --print-config and the process list would show
 	var cmd *cobra.Command
 	cmd = daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
-		cfg.specified = slices.DeleteFunc(slices.Clone(inherit.Flags), func(name string) bool { return !cmd.Flags().Changed(name) })
+		cmd.Flags().Visit(func(f *pflag.Flag) { cfg.specified = append(cfg.specified, f.Name) })
 		cfg.MemoryLimit = budget.Limit(cfg.MemoryBudget)
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}

@@ -26,9 +26,11 @@ type Config struct {
 	ConsoleListen []string
 	// ConsoleWrites lets the console create, change and delete keys. A gateway does not inherit it from the members.
 	ConsoleWrites bool
-	// CORS are the origins that browsers may call from, HostWhitelist the names
-	// that HTTP requests without TLS may be for; empty, as "*", is any.
-	CORS, HostWhitelist []string
+	// CORS has the origins of the web pages that may use the HTTP routes. "*" allows all, and an empty list none.
+	CORS []string
+	// HostWhitelist has the hosts that HTTP requests without TLS may name. With "*" or an empty list, programs may use any
+	// name. Browsers may use only the listed names, those of AdvertiseClientURLs, localhost and IP addresses.
+	HostWhitelist []string
 	// TLS towards clients.
 	TLS TLS
 	// AdvertiseClientURLs are how clients reach the gateway, as told in member
@@ -60,10 +62,11 @@ type Config struct {
 	LearnerWatches bool
 	// NATS lists the URLs of the NATS servers, separated by commas. If it is empty, the gateway follows a store.
 	NATS string
-	// Inherit takes from the members each setting that clients can notice, if this Config has its default value. It has
-	// no flag. Command sets it, and also keeps a default value that the user has specified.
+	// Inherit takes from the members each setting that clients can notice, if this Config has its default value. The
+	// gateway then also refuses to serve if it lacks a guard on access that the members have. Inherit has no flag. Command
+	// sets it, and exempts the flags that the user has specified.
 	Inherit bool
-	// specified names the inheritable flags that the command line, the environment or the configuration file has set.
+	// specified names the flags that the command line, the environment or the configuration file has set.
 	specified []string
 
 	// RequestBytesMax bounds an encoded command; a message may be 512 KiB
@@ -185,8 +188,8 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&c.MetricsListen, "listen-metrics-urls", c.MetricsListen, "additional addresses that serve only /metrics and the health checks")
 	fs.StringSliceVar(&c.ConsoleListen, "console-listen", c.ConsoleListen, "addresses on which to serve the web console, which shows the cluster's status, keys and events; empty disables the console")
 	fs.BoolVar(&c.ConsoleWrites, "console-writes", c.ConsoleWrites, "let the console create, change and delete keys")
-	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins from which browsers may send cross-origin requests; empty allows any origin")
-	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; empty accepts any name")
+	fs.StringSliceVar(&c.CORS, "cors", c.CORS, "origins of the web pages that may send requests, such as https://app.example; * allows all, and empty allows none")
+	fs.StringSliceVar(&c.HostWhitelist, "host-whitelist", c.HostWhitelist, "host names accepted in HTTP requests without TLS; * or empty accepts any name, except that browsers and the console need a listed or advertised name, localhost or an IP address")
 	c.TLS.AddFlags(fs)
 	fs.StringSliceVar(&c.AdvertiseClientURLs, "advertise-client-urls", c.AdvertiseClientURLs, "client URLs of this gateway in the member list; host:port gets the scheme of the first --client-listen address; empty derives them from --client-listen")
 	fs.StringVar(&c.BackupStatusFile, "backup-status-file", c.BackupStatusFile, "the --status-file of \"quartet backup run\"; if it exists, the status shows the backup's age")

@@ -156,11 +156,11 @@ func New(c Config, d Deps) (*Gatewayd, error) {
 	return g, nil
 }
 
-// listAddresses lists the addresses of the members and the seeds.
+// listAddresses lists the addresses of the members and the seeds. Until a member responds, it adds a hint for "quartet up".
 func (g *Gatewayd) listAddresses(_ context.Context, a *cluster.Addresses) {
 	view, flag := g.directory.View(), "--consensus"
 	if view.ClusterID == 0 {
-		flag += " (quartet up has such an address only with --split, and starts more gateways with --gateways)"
+		flag += " (quartet up has such an address only with --split, where a caller needs --tls-cert, --tls-key and --tls-ca; it starts more gateways with --gateways)"
 	}
 	a.AddView(view)
 	a.AddSeeds(flag, g.seeds...)
@@ -193,8 +193,8 @@ func (g *Gatewayd) Run(ctx context.Context) error {
 	return nil
 }
 
-// serve opens the request logs, waits for a member to bind to, inherits the members' settings, constructs the gateway
-// and runs it.
+// serve opens the request logs, waits for a member to bind to, inherits the members' settings and checks the guards.
+// It then constructs the gateway and runs it.
 func (g *Gatewayd) serve(ctx context.Context) error {
 	slow := slowlog.New(slowlog.Thresholds{Apply: g.config.WarningApplyDuration, Unary: g.config.WarningUnaryDuration}, g.log, g.deps.Metrics)
 	logs, lost := []request.Observer{slow.Observe}, audit.NewLostCounter(g.deps.Metrics)
@@ -227,6 +227,14 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 		return err
 	}
 	selector.Gateway.Settings = c.registeredSettings()
+	var guard daemon.Stage
+	if c.Inherit {
+		enforce, err := g.enforceGuards(ctx, c, selector.Gateway)
+		if err != nil {
+			return err
+		}
+		guard = daemon.Stage{enforce}
+	}
 	stages, ready, err := wire(c, g.deps, g.directory, g.reach, g.listeners, selector, id, logs)
 	if err != nil {
 		return err
@@ -234,7 +242,7 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	g.log.Info("serving clients", "name", g.name, "addrs", strings.Join(g.Addrs(), ","), "member", fmt.Sprintf("%x", id.MemberID))
 	g.ready = ready
 	close(g.serving)
-	return daemon.RunStages(ctx, stages...)
+	return daemon.RunStages(ctx, append(stages, guard)...)
 }
 
 // Ready returns when a linearizable read works, or with the last error when ctx ends. With Config.Member, it also waits

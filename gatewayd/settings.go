@@ -3,6 +3,7 @@ package gatewayd
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,11 +14,16 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/overview"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/version"
 )
 
-// Settings returns the configured values that clients can notice, by flag name. They contain no secret. A member passes
-// those of its own gateway to its consensusd, from which separate gateways inherit them.
-func (g *Gatewayd) Settings() map[string]string { return g.config.settings() }
+// Settings returns the configured values that clients can notice, by flag name, and the guards on access. They contain no
+// secret. A member passes those of its own gateway to its consensusd, from which separate gateways read them.
+func (g *Gatewayd) Settings() map[string]string {
+	values := g.config.settings()
+	maps.Copy(values, inherit.MemberGuards(g.config.registeredSettings()))
+	return values
+}
 
 // settings returns the same text for values that have the same effect.
 func (c Config) settings() map[string]string {
@@ -28,7 +34,7 @@ func (c Config) settings() map[string]string {
 	}
 	values["max-request-bytes"] = strconv.Itoa(c.RequestBytesMax) // other gateways compare this text and read no unit
 	values["cors"] = strings.Join(slices.Compact(slices.Sorted(slices.Values(c.CORS))), ",")
-	if len(c.CORS) == 0 || slices.Contains(c.CORS, "*") {
+	if slices.Contains(c.CORS, "*") {
 		values["cors"] = "*"
 	}
 	values["host-whitelist"] = "set" // the names differ between machines
@@ -67,6 +73,9 @@ func (g *Gatewayd) inheritFrom(view cluster.View) Config {
 	if len(offered) == 0 {
 		g.log.Warn("the members publish no settings because they run release 0.4.0 or older; " +
 			"give this gateway their flags, or restart it after their upgrade")
+	}
+	if offered["cors"] == "*" && !view.Supports(version.InitialTxn) {
+		delete(offered, "cors") // the default of release 0.9.0 must not outlast the upgrade
 	}
 	var taken []string
 	for _, name := range inherit.Flags {

@@ -105,7 +105,8 @@ Clients need no certificate.`,
 	fs.BoolVar(&c.tls, "tls", true, "with --split, use mutual TLS between the processes, with certificates that are generated in --data-dir; "+
 		"--tls=false lets every local program read and write all data, even with auth")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
-	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file", "initial-keys")
+	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file", "initial-keys",
+		"cors", "host-whitelist")
 	c.compaction.AddFlags(fs)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)

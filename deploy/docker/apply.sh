@@ -28,7 +28,8 @@ update_split() {
   prepare_new_members
   up Starting $(stopped "${backend[@]}" quartet)
   require_login stored leased consensusd
-  lose_election_timeout || update_gateways
+  # A gateway without an election timeout copies that of the members when it starts, so it must start after they have restarted.
+  lose _ELECTION_TIMEOUT || update_gateways
   resize
   roll 'stored leased' consensusd
   update_gateways

@@ -5,18 +5,27 @@ update_gateways() {
     scale_gateways
   elif has_fixed_port $(outdated "$gateway"); then
     up Restarting "$gateway"
+  elif lose_guard; then
+    remove $(outdated "$gateway")
+    up Restarting "$gateway"
   else
     replace_gateways
   fi
 }
 
-# lose_election_timeout succeeds if the running gateways have an election timeout, and the new settings have none. Such a
-# gateway copies the members' timeout when it starts, so it must start after the members have restarted.
-lose_election_timeout() {
-  local id
+# lose SUFFIX... succeeds if the running gateways have a variable with one of the suffixes, and the new settings lack it.
+lose() {
+  local id old new suffix
   id=$(running "$gateway" | tail -1)
-  [[ $id && $(environment_of "$id" | nonempty) == *_ELECTION_TIMEOUT* && $(service_config "$gateway" | nonempty) != *_ELECTION_TIMEOUT* ]]
+  [[ $id ]] || return 1
+  old=$(environment_of "$id" | nonempty)
+  new=$(service_config "$gateway" | nonempty)
+  for suffix; do [[ $old != *$suffix* || $new == *$suffix* ]] || return 0; done
+  return 1
 }
+
+# lose_guard succeeds if the new gateways would lack a guard on access. They would refuse to start beside the old ones.
+lose_guard() { lose _TRUSTED_CA_FILE _CLIENT_CRL_FILE _ALLOWED_CN _ALLOWED_HOSTNAME _HOST_WHITELIST _WITHOUT_JSON; }
 
 # scale_gateways removes surplus gateways that do not serve before Compose chooses any, because Compose goes by their numbers.
 scale_gateways() {

@@ -16,6 +16,8 @@ announce() {
   done | uniq
   if will_restart "$gateway" && has_fixed_port $(running "$gateway"); then
     echo 'Note: the gateways have fixed host ports, so they restart together. Clients pause until they are back.'
+  elif will_restart "$gateway" && lose_guard; then
+    echo 'Note: the gateways lose a guard, so they restart together. Clients pause until they are back.'
   fi
   [[ ! $upgrade ]] || return 0
   ! will_restart "$single" || echo 'Note: the single member must restart. Its clients pause until it is back.'

@@ -64,8 +64,8 @@ var topics = []struct {
 		{"grpc-keepalive-interval", "2h", "idle time after which the server pings a client, except on a TLS port that also serves HTTP; 0 selects the default interval and timeout"},
 		{"grpc-keepalive-timeout", "20s", "time to wait for the response to a ping before closing the connection; 0 selects the default interval and timeout"},
 		{"enable-grpc-gateway", "true", "serve the v3 API as JSON over HTTP"},
-		{"cors", "*", "comma-separated origins that browsers may send requests from; * allows all"},
-		{"host-whitelist", "*", "comma-separated Host headers that are accepted in HTTP requests without TLS; * allows all"},
+		{"cors", "", "comma-separated origins of the web pages that may send requests, such as https://app.example; * allows all, and empty allows none"},
+		{"host-whitelist", "*", "comma-separated host names accepted in HTTP requests without TLS; * accepts any name, except that browsers and the console need a listed or advertised name, localhost or an IP address"},
 	}},
 	{"Authentication", "root-password-file", []option{
 		{"auth-token", "simple", "token type: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=..."},

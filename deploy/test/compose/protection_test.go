@@ -67,3 +67,31 @@ func (c *composed) requirePeerPortClosed(service, network string) {
 		c.t.Errorf("an application reaches the peer port of %s: %s", service, out)
 	}
 }
+
+// TestWebPagesAndRemovedGuard allows one page and one name, and then removes both settings again.
+func TestWebPagesAndRemovedGuard(t *testing.T) {
+	tier.Compose.Require(t)
+	tier.Long.Require(t)
+	c := newComposed(t)
+	curl := "curl --silent --fail --noproxy '*' "
+	page := curl + "--header 'Origin: https://app.example' http://" + c.addr(balancerPort) + "/version"
+	console := func(host string) string {
+		return curl + "--header 'Accept-Language: en' --header 'Host: " + host + "' http://" + c.addr(consolePort) + "/api/keys"
+	}
+	c.set("QUARTET_GATEWAYD_CORS", "https://app.example")
+	c.set("QUARTET_GATEWAYD_HOST_WHITELIST", "127.0.0.1,db.example")
+	c.change()
+	c.shell(page)
+	c.shell(console("db.example"))
+
+	c.set("QUARTET_GATEWAYD_CORS", "")
+	c.set("QUARTET_GATEWAYD_HOST_WHITELIST", "")
+	out := c.change("gatewayd")
+	if !strings.Contains(out, "the gateways lose a guard") {
+		t.Errorf("the command did not announce the pause:\n%s", out)
+	}
+	c.shell("! " + page)
+	c.shell("! " + console("db.example"))
+	c.shell(console("quartet:2378"))
+	c.shell(console("localhost:2378"))
+}

@@ -345,7 +345,7 @@ func (e *editor) meetLimits() {
 	e.holds("/app/limited", "new", 0)
 }
 
-// refuseOtherSites writes from a page on another port, and from the console under other names.
+// refuseOtherSites writes from a page on another port, and then from the console under the name localhost.
 func (e *editor) refuseOtherSites() {
 	const key = "/app/guarded"
 	resp, err := e.client.Put(e.ctx, key, "old")
@@ -357,18 +357,11 @@ func (e *editor) refuseOtherSites() {
 		[{ method: 'PUT' }, { method: 'DELETE' }, { method: 'POST', mode: 'no-cors' }].map(options => fetch('%s/api/key?key=%s&revision=%d', options))
 	).then(() => document.body.append('has tried')), true`, e.url, key, resp.Header.Revision)))
 	e.sees("body", "has tried")
-
-	editAt := func(host string) {
-		e.do(chromedp.Navigate(strings.Replace(e.url, "127.0.0.1", host, 1) + "/#/keys?key=" + key))
-		e.click("#edit")
-		e.write("#text", host)
-	}
-	editAt(reboundName)
-	e.click("#confirm")
-	e.sees("#refusal", "accepts no writes under the name")
 	e.holds(key, "old", 0)
-	e.click("#cancel")
-	editAt("localhost")
+
+	e.do(chromedp.Navigate(strings.Replace(e.url, "127.0.0.1", "localhost", 1) + "/#/keys?key=" + key))
+	e.click("#edit")
+	e.write("#text", "localhost")
 	e.save()
 	e.holds(key, "localhost", 0)
 }

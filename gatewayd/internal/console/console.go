@@ -27,6 +27,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/browser"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -39,14 +40,14 @@ var page embed.FS
 // askMax is the timeout of a request, except for events, leases, usage and writes.
 const askMax = 5 * time.Second
 
-// Config controls the console's writes. The zero value is a read-only console.
+// Config controls who can use the console, and its writes. The zero value is a read-only console.
 type Config struct {
 	// Writes adds the routes that change keys.
 	Writes bool
 	// ValueBytesMax limits the body of a write. The gRPC server applies its own limit to the whole request.
 	ValueBytesMax int64
-	// HostWhitelist has the names, besides localhost and IP addresses, under which writes are accepted without TLS.
-	HostWhitelist []string
+	// Hosts has the names, besides localhost and IP addresses, under which the console is served without TLS.
+	Hosts browser.Hosts
 }
 
 // Deps is what the console asks.
@@ -86,10 +87,10 @@ func New(config Config, d Deps) *Console {
 	mux.HandleFunc("POST /api/login", answer(c.login))
 	mux.HandleFunc("GET /api/settings", answer(c.settings))
 	if c.Writes {
-		mux.HandleFunc("PUT /api/key", c.fromOwnPage(answerWithin(writeTimeout, c.put)))
-		mux.HandleFunc("DELETE /api/key", c.fromOwnPage(answerWithin(writeTimeout, c.remove)))
+		mux.HandleFunc("PUT /api/key", fromOwnPage(answerWithin(writeTimeout, c.put)))
+		mux.HandleFunc("DELETE /api/key", fromOwnPage(answerWithin(writeTimeout, c.remove)))
 	}
-	c.Handler = mux
+	c.Handler = c.underOwnName(mux)
 	return c
 }
 

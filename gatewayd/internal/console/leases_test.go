@@ -64,7 +64,7 @@ func TestLeasesOfASlowCluster(t *testing.T) {
 	for delay, want := range map[time.Duration]string{4 * time.Second: `"Count":100`, time.Minute: "the cluster has not responded in time"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := httptest.NewRecorder()
-			New(Config{}, Deps{Conn: slow{delay: delay}}).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "/api/leases", nil))
+			New(Config{}, Deps{Conn: slow{delay: delay}}).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/api/leases", nil))
 			if !strings.Contains(w.Body.String(), want) {
 				t.Errorf("with a delay of %v, the response is %q, want %q", delay, w.Body, want)
 			}

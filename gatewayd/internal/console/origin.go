@@ -1,36 +1,33 @@
 package console
 
 import (
-	"fmt"
 	"net/http"
-	"net/netip"
-	"net/url"
-	"slices"
 	"strings"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/browser"
 )
 
-// fromOwnPage returns a handler that passes only the requests of the console's own page to next.
-func (c *Console) fromOwnPage(next http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		host := (&url.URL{Host: r.Host}).Hostname()
-		switch {
-		case r.TLS == nil && !c.trustsHost(host):
-			message := fmt.Sprintf("the console accepts no writes under the name %q; use an IP address or TLS, or add the name to --host-whitelist", host)
-			http.Error(w, message, http.StatusMisdirectedRequest)
-		case !sameOrigin(r):
-			http.Error(w, "the console accepts writes only from its own page", http.StatusForbidden)
-		default:
-			next(w, r)
+// underOwnName returns a handler that refuses DNS rebinding. A GET reveals keys here, so the console does not rely on
+// recognizing a browser if a site can register the name. A name without a dot, as of a container, works for other programs.
+func (c *Console) underOwnName(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !c.Hosts.Trust(r) && (browser.Sent(r) || strings.Contains(browser.Hostname(r), ".")) {
+			browser.RefuseHost(w, r)
+			return
 		}
-	}
+		next.ServeHTTP(w, r)
+	})
 }
 
-// trustsHost reports whether a host is safe from DNS rebinding, in which another site points its name at the console.
-// With TLS, the browser's check of the certificate prevents that. The whitelist's wildcard trusts no name.
-func (c *Console) trustsHost(host string) bool {
-	_, err := netip.ParseAddr(host)
-	matches := func(name string) bool { return name != "*" && strings.EqualFold(name, host) }
-	return err == nil || matches("localhost") || slices.ContainsFunc(c.HostWhitelist, matches)
+// fromOwnPage returns a handler that passes only the requests of the console's own page to next.
+func fromOwnPage(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !sameOrigin(r) {
+			http.Error(w, "the console accepts writes only from its own page", http.StatusForbidden)
+			return
+		}
+		next(w, r)
+	}
 }
 
 // sameOrigin compares the Origin header with the Host header. The listener's address cannot serve, because a balancer

@@ -41,7 +41,7 @@ func (s sortedKeys) Invoke(_ context.Context, _ string, request, reply any, _ ..
 func listAll(t *testing.T, c *Console, path string) (names []string) {
 	for from := ""; ; {
 		w := httptest.NewRecorder()
-		c.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/"+path+"&from="+url.QueryEscape(from), nil))
+		c.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/api/"+path+"&from="+url.QueryEscape(from), nil))
 		var l listing
 		if err := json.Unmarshal(w.Body.Bytes(), &l); err != nil || len(l.Entries) > keysMax {
 			t.Fatalf("%s: %d entries, %v", path, len(l.Entries), err)
@@ -94,7 +94,7 @@ func TestReadableSpansAreDisjoint(t *testing.T) {
 func TestInvalidParametersAreBadRequests(t *testing.T) {
 	for _, path := range []string{"value", "value?key=a&revision=x", "value?key=a&revision=-1", "load?order=size"} {
 		w := httptest.NewRecorder()
-		New(Config{}, Deps{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/api/"+path, nil))
+		New(Config{}, Deps{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://localhost/api/"+path, nil))
 		if w.Code != http.StatusBadRequest {
 			t.Errorf("%s: status %d", path, w.Code)
 		}

@@ -31,7 +31,7 @@ func (r *recorder) Invoke(_ context.Context, _ string, _, reply any, _ ...grpc.C
 	return r.err
 }
 
-var writable = Config{Writes: true, ValueBytesMax: 4, HostWhitelist: []string{"*", "console.example"}}
+var writable = Config{Writes: true, ValueBytesMax: 4, Hosts: []string{"*", "console.example"}}
 
 // send passes one request to a new console, without a network, and returns the status.
 func send(config Config, conn *recorder, method, url, origin string, body io.Reader) int {

@@ -5,6 +5,7 @@ import (
 	"crypto/x509/pkix"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 )
 
@@ -16,7 +17,7 @@ func TestRequestsNeedAnAllowedHostOriginAndCertificate(t *testing.T) {
 		want                    int
 	}{
 		{url: "http://localhost:2379/v3/kv/put", origin: page, want: http.StatusNotFound},
-		{url: "http://localhost/v3/kv/put", origin: page + ".test", want: http.StatusNotFound},
+		{url: "http://localhost/v3/kv/put", origin: page + ".test", want: http.StatusForbidden},
 		{url: "http://localhost.test/v3/kv/put", want: http.StatusMisdirectedRequest},
 		{url: "https://localhost.test/v3/kv/put", commonName: "root", want: http.StatusNotFound},
 		{url: "https://localhost/v3/kv/put", namesUsers: true, want: http.StatusNotFound},
@@ -46,5 +47,53 @@ func TestWildcardAllowsEveryPreflight(t *testing.T) {
 	a.ServeHTTP(w, httptest.NewRequest(http.MethodOptions, "http://localhost/v3/kv/put", nil))
 	if w.Code != http.StatusOK || w.Header().Get("Access-Control-Allow-Origin") != "*" {
 		t.Errorf("got %d with %v", w.Code, w.Header())
+	}
+}
+
+// The headers are those that the named programs send.
+func TestDefaultsRefuseOtherSitesAndNoProgram(t *testing.T) {
+	const (
+		socket    = "Connection: Upgrade|Upgrade: websocket|"
+		chromium  = "User-Agent: Mozilla/5.0|Accept-Language: en|"
+		crossSite = chromium + "Sec-Fetch-Site: cross-site|Sec-Fetch-Mode: no-cors|"
+		served    = ""
+	)
+	for name, c := range map[string]struct{ request, headers, flag string }{
+		"curl":                   {"POST http://quartet:2379", "", served},
+		"PowerShell":             {"POST http://db.example", "User-Agent: Mozilla/5.0 PowerShell/7", served},
+		"Prometheus":             {"GET http://db.example", "User-Agent: Prometheus/3|Accept-Encoding: gzip", served},
+		"Node.js":                {"GET http://db.example", "User-Agent: node|Accept-Language: *|Sec-Fetch-Mode: cors", served},
+		"Deno":                   {"POST http://db.example", "User-Agent: Deno/2|Accept-Language: *", served},
+		"websocket-client":       {"GET http://db.example:2379", socket + "Origin: http://db.example:2379", served},
+		"URL as the origin":      {"GET http://quartet:2379", socket + "Origin: ws://quartet:2379/v3/watch", served},
+		"link":                   {"GET http://127.0.0.1:2379", crossSite, served},
+		"browser at own name":    {"GET http://DB.own:2379", chromium, served},
+		"browser under loopback": {"GET http://app.localhost", chromium, served},
+		"browser with TLS":       {"POST https://db.example", chromium + "Origin: https://db.example", served},
+		"form":                   {"POST http://127.0.0.1:2379", crossSite + "Origin: https://site.example", "--cors"},
+		"hidden origin":          {"POST http://10.0.0.1:2379", chromium + "Origin: null", "--cors"},
+		"other port":             {"POST http://localhost:2379", chromium + "Origin: http://localhost:3000", "--cors"},
+		"preflight":              {"OPTIONS http://localhost:2379", chromium + "Origin: https://site.example", "--cors"},
+		"WebSocket":              {"GET https://db.example", socket + chromium + "Origin: https://site.example", "--cors"},
+		"rebound POST":           {"POST http://site.example:2379", "Origin: http://site.example:2379", "--host-whitelist"},
+		"rebound WebSocket":      {"GET http://site.example", socket + chromium + "Origin: http://site.example", "--host-whitelist"},
+		"rebound disguised GET":  {"GET http://site.example", "User-Agent: curl|Accept-Language: ", "--host-whitelist"},
+		"rebound like localhost": {"GET http://notlocalhost", chromium, "--host-whitelist"},
+	} {
+		method, url, _ := strings.Cut(c.request, " ")
+		r := httptest.NewRequest(method, url+"/v3/watch", nil)
+		for line := range strings.SplitSeq(c.headers, "|") {
+			key, value, _ := strings.Cut(line, ": ")
+			r.Header.Set(key, value)
+		}
+		w := httptest.NewRecorder()
+		a := &access{config: Config{Hosts: []string{"*", "db.own"}}, namesUsers: func() bool { return false }, next: http.NotFoundHandler()}
+		a.ServeHTTP(w, r)
+		if (w.Code == http.StatusNotFound) != (c.flag == served) || !strings.Contains(w.Body.String(), c.flag) {
+			t.Errorf("%s: got %d, %s", name, w.Code, w.Body)
+		}
+		if w.Header().Get("Access-Control-Allow-Origin") != "" {
+			t.Errorf("%s: a page may read the response", name)
+		}
 	}
 }

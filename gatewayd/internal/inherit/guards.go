@@ -65,19 +65,27 @@ var consequences = map[string]string{
 // Weaknesses returns a sentence, by flag, for each guard that is weaker at g than at another registered gateway.
 func Weaknesses(g *logpb.Gateway, registered []*logpb.Gateway) map[string]string {
 	all := make(map[string]string)
-	for flag, consequence := range consequences {
-		var stricter []string
-		for _, other := range registered {
-			same := other.Name == g.Name && slices.Equal(other.ClientUrls, g.ClientUrls)
-			if !same && isWeaker(flag, g, other) {
-				stricter = append(stricter, Brief(other.Name))
-			}
-		}
-		if len(stricter) > 0 {
-			all[flag] = fmt.Sprintf("--%s is weaker than at %s: this gateway %s", flag, listNames("gateway", stricter), consequence)
+	for flag := range consequences {
+		if names := stricter(flag, g, registered); len(names) > 0 {
+			all[flag] = describeWeakness(flag, names)
 		}
 	}
 	return all
+}
+
+// stricter names the other gateways at which a guard is stricter than at g.
+func stricter(flag string, g *logpb.Gateway, others []*logpb.Gateway) (names []string) {
+	for _, other := range others {
+		same := other.Name == g.Name && slices.Equal(other.ClientUrls, g.ClientUrls)
+		if !same && isWeaker(flag, g, other) {
+			names = append(names, Brief(other.Name))
+		}
+	}
+	return names
+}
+
+func describeWeakness(flag string, stricter []string) string {
+	return fmt.Sprintf("--%s is weaker than at %s: this gateway %s", flag, listNames("gateway", stricter), consequences[flag])
 }
 
 // isWeaker reports whether one guard of g is known to admit more than that of other.

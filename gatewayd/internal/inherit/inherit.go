@@ -19,6 +19,9 @@
 //
 // A guard is a setting that protects a client port. Each gateway, also inside a member, registers the set of what each
 // guard admits. A guard is weaker if it admits something that another gateway refuses. Release 0.6.0 registers no guards.
+//
+// A weaker guard is reported. A separate gateway also refuses to serve with it, if the guard keeps clients out and the
+// operator has not set its flag (enforce.go). For that check, each member adds its guards to its status.
 package inherit
 
 import (

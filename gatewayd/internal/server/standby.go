@@ -34,9 +34,10 @@ const (
 // Standby serves probes and metrics while a gateway cannot serve clients. gRPC connections get no response during that
 // time, so their clients use other endpoints.
 type Standby struct {
-	Listeners           *Listeners
-	CORS, HostWhitelist []string
-	Gatherer            prometheus.Gatherer
+	Listeners *Listeners
+	// Access needs CORS, HostWhitelist and Hosts.
+	Access   httpapi.Config
+	Gatherer prometheus.Gatherer
 }
 
 // Run serves from standbyDelay until ctx ends. Other requests than probes and scrapes fail with the reason.
@@ -102,11 +103,12 @@ func (s Standby) serve(ctx context.Context, reason func() string) {
 	servers.Wait()
 }
 
-// handler exposes the metrics on the same endpoints, and to the same hosts, as the Server does.
+// handler returns the routes of one endpoint. As at the Server, only the API and metrics ports have metrics, and the host
+// whitelist does not apply to a metrics port.
 func (s Standby) handler(r routes, reason func() string) http.Handler {
-	access := httpapi.Config{CORS: s.CORS}
-	if r != metricsRoutes {
-		access.HostWhitelist = s.HostWhitelist
+	access := s.Access
+	if r == metricsRoutes {
+		access.HostWhitelist = nil
 	}
 	var metrics http.Handler
 	if r == apiRoutes || r == metricsRoutes {

@@ -1,0 +1,91 @@
+package acceptance
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/ports"
+)
+
+const strictHosts = "--host-whitelist=127.0.0.1"
+
+// addedGateways starts separate gateways beside a target.
+type addedGateways struct {
+	t  *testing.T
+	tg *target
+}
+
+// start returns the address of a new gateway.
+func (a addedGateways) start(name string, flags ...string) string {
+	port, err := ports.Free(1)
+	if err == nil {
+		args := []string{"gatewayd", "--name=" + name, "--client-listen=" + ports.Loopback(port), "--consensus=" + a.tg.Members()[0].Peer}
+		err = a.tg.Add(name, append(args, flags...)...)
+	}
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	return ports.Loopback(port)
+}
+
+func (a addedGateways) serves(address string) {
+	a.t.Helper()
+	client, err := a.tg.Client(address)
+	if err == nil {
+		defer client.Close()
+		_, err = client.Get(slowContext(a.t), "key")
+	}
+	if err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+func (a addedGateways) refuses(name string) {
+	a.t.Helper()
+	eventually(slowContext(a.t), a.t, name+" exits", func() bool {
+		status, exited := a.tg.Exited(name)
+		return exited && status != 0
+	})
+	if log := a.tg.Log(name); !strings.Contains(log, `allow the difference with --host-whitelist=`) {
+		a.t.Errorf("the log of %s does not name the flag:\n%s", name, log)
+	}
+}
+
+func TestWeakerGatewayServesUntilAllMembersAreStricter(t *testing.T) {
+	t.Parallel()
+	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
+		a, ctx := addedGateways{t, tg}, slowContext(t)
+		running := a.start("running")
+		for i, m := range tg.Members() {
+			a.serves(running)
+			err := tg.Terminate(ctx, m.Name)
+			if err == nil {
+				err = tg.RestartWith(m.Name, strictHosts)
+			}
+			if err == nil {
+				err = tg.WaitHealthy(ctx, m.Name)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			if i == 1 {
+				a.start("late")
+				a.refuses("late")
+			}
+		}
+		a.refuses("running")
+		a.serves(a.start("chosen", "--host-whitelist=*"))
+	}, harness.Compact)
+}
+
+func TestGatewayDoesNotStartBesideAStricterSeparateOne(t *testing.T) {
+	t.Parallel()
+	onFresh(t, one, func(t *testing.T, tg *target) {
+		a := addedGateways{t, tg}
+		a.serves(a.start("strict", strictHosts))
+		a.start("added")
+		a.refuses("added")
+		a.serves(tg.Endpoints()[0])
+	}, harness.Compact)
+}

@@ -1,0 +1,90 @@
+package httpapi
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/quartet-kv/quartet/gatewayd/internal/browser"
+)
+
+// access checks the host, the origin and the certificate of each HTTP request before the request is routed.
+type access struct {
+	config     Config
+	namesUsers func() bool
+	next       http.Handler
+}
+
+// ServeHTTP makes etcd's checks. Unlike etcd, it also refuses every web page that --cors does not list.
+func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {
+		r.URL.Path = "/v3/" + rest
+	}
+	if r.TLS == nil {
+		if host := hostname(r.Host); !allowed(a.config.HostWhitelist, host) {
+			http.Error(w, rebindingText(host), http.StatusMisdirectedRequest)
+			return
+		}
+	} else if strings.HasPrefix(r.URL.Path, "/v3/") && a.namesUsers() && hasCommonName(r) {
+		http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
+		return
+	}
+	switch origin := r.Header.Get("Origin"); {
+	case slices.Contains(a.config.CORS, "*"):
+		allowOrigin(w, "*")
+	case origin != "" && slices.Contains(a.config.CORS, origin):
+		allowOrigin(w, origin)
+	case browser.CrossOrigin(r):
+		http.Error(w, fmt.Sprintf("requests from other web sites are refused; allow this one with --cors=%q", origin), http.StatusForbidden)
+		return
+	case browser.Sent(r) && !a.config.Hosts.Trust(r):
+		browser.RefuseHost(w, r)
+		return
+	}
+	if r.Method == http.MethodOptions {
+		w.WriteHeader(http.StatusOK)
+		return
+	}
+	a.next.ServeHTTP(w, r)
+}
+
+func allowed(list []string, one string) bool {
+	return len(list) == 0 || slices.Contains(list, "*") || slices.Contains(list, one)
+}
+
+func allowOrigin(w http.ResponseWriter, origin string) {
+	w.Header().Add("Access-Control-Allow-Methods", "POST, GET, OPTIONS, PUT, DELETE")
+	w.Header().Add("Access-Control-Allow-Origin", origin)
+	w.Header().Add("Access-Control-Allow-Headers", "accept, content-type, authorization")
+}
+
+func hostname(host string) string {
+	if h, _, err := net.SplitHostPort(host); err == nil {
+		return h
+	}
+	return host
+}
+
+func hasCommonName(r *http.Request) bool {
+	for _, chain := range r.TLS.VerifiedChains {
+		if len(chain) > 0 && chain[0].Subject.CommonName != "" {
+			return true
+		}
+	}
+	return false
+}
+
+func rebindingText(host string) string {
+	return fmt.Sprintf(`
+etcd received your request, but the Host header was unrecognized.
+
+To fix this, choose one of the following options:
+- Enable TLS, then any HTTPS request will be allowed.
+- Add the hostname you want to use to the whitelist in settings.
+  - e.g. etcd --host-whitelist %q
+
+This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-2018-5702).
+`, host)
+}

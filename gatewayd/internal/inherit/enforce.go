@@ -1,0 +1,94 @@
+package inherit
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/cluster"
+)
+
+// certificateGuard is on if a port verifies client certificates.
+const certificateGuard = "client-cert-auth"
+
+// accessGuards are the guards that keep clients out and that a gateway can lack without a flag of its own. Each has the
+// setting with which an operator accepts that lack.
+var accessGuards = map[string]string{
+	"listen-client-urls":           "--listen-client-urls=http://HOST:PORT",
+	certificateGuard:               "--client-cert-auth=false",
+	"trusted-ca-file":              `--trusted-ca-file=""`,
+	"client-crl-file":              `--client-crl-file=""`,
+	"client-cert-allowed-cn":       `--client-cert-allowed-cn=""`,
+	"client-cert-allowed-hostname": `--client-cert-allowed-hostname=""`,
+	"cors":                         "--cors with this gateway's origins",
+	"host-whitelist":               `--host-whitelist="*"`,
+	"without-json":                 "--without-json=false",
+}
+
+// certificateRules have an effect only together with certificateGuard.
+var certificateRules = []string{"trusted-ca-file", "client-crl-file", "client-cert-allowed-cn", "client-cert-allowed-hostname"}
+
+// MemberGuards returns the access guards that are on, for a member's status. Only the origins are inherited, so any other
+// guard is either off at a gateway or set explicitly, and its elements are not needed.
+func MemberGuards(registered map[string]string) map[string]string {
+	guards := make(map[string]string)
+	for flag := range accessGuards {
+		value, known := registered[GuardPrefix+flag]
+		if !known || value == Unguarded {
+			continue
+		}
+		if flag != "cors" {
+			value = Set()
+		}
+		guards[GuardPrefix+flag] = value
+	}
+	return guards
+}
+
+// Enforcer decides whether a separate gateway may serve.
+type Enforcer struct {
+	// Self needs Name, ClientUrls and Settings.
+	Self *logpb.Gateway
+	// Explicit names the flags whose values the operator has chosen.
+	Explicit []string
+}
+
+// AtStart returns an error if any member or registered gateway has a stricter access guard. The members count even if
+// they have not registered yet.
+func (e Enforcer) AtStart(view cluster.View, registered []*logpb.Gateway) error {
+	return e.check(slices.Concat(memberGateways(view), registered), 1)
+}
+
+// WhileRunning returns an error if all members have a stricter access guard.
+func (e Enforcer) WhileRunning(view cluster.View) error {
+	members := memberGateways(view)
+	return e.check(members, max(1, len(members)))
+}
+
+// check names each access guard that is not explicit, and that is stricter at the given number of other endpoints.
+func (e Enforcer) check(others []*logpb.Gateway, least int) error {
+	var all []error
+	verifies := e.Self.Settings[GuardPrefix+certificateGuard] != Unguarded
+	for _, flag := range slices.Sorted(maps.Keys(accessGuards)) {
+		if slices.Contains(e.Explicit, flag) || (!verifies && slices.Contains(certificateRules, flag)) {
+			continue
+		}
+		if names := stricter(flag, e.Self, others); len(names) >= least {
+			all = append(all, fmt.Errorf("refusing to serve, because %s; give it the same protection, or allow the difference with %s",
+				describeWeakness(flag, slices.Compact(slices.Sorted(slices.Values(names)))), accessGuards[flag]))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// memberGateways returns the gateways inside the members, as their last statuses describe them.
+func memberGateways(view cluster.View) (all []*logpb.Gateway) {
+	for _, m := range view.Members {
+		if settings := m.Status.GetClientSettings(); settings[requestBytes] != "" {
+			all = append(all, &logpb.Gateway{Name: m.Name, Settings: settings})
+		}
+	}
+	return all
+}
