@@ -17,7 +17,7 @@
 //   - Any other call trusts the copy for a term after a round has confirmed it. A change of users or roles is
 //     acknowledged only after the longest term of all gateways (term.go). confirm.go runs the rounds, and defines the
 //     fallbacks without a quorum.
-//   - An established watcher needs no round, because the change feed waits until the copy has each version (Follow).
+//   - An established watcher needs no round, because the hub holds back events until the copy has their version.
 //
 // # Tokens
 //
@@ -103,16 +103,17 @@ type Config struct {
 type Guard struct {
 	Config
 	Deps
-	state  atomic.Pointer[auth.State]
-	loaded chan struct{} // closed once state is set
-	kept   chan struct{} // wakes RunKeys after a change of state
+	state   atomic.Pointer[auth.State]
+	loaded  chan struct{} // closed once state is set
+	kept    chan struct{} // wakes RunKeys after a change of state
+	changed chan struct{} // see RulesChanged
 	// refreshing is held while an answer is compared and kept, so that an older one never
 	// replaces a newer one.
 	refreshing sync.Mutex
-	storeEpoch uint64        // of the store that has sent the state; guarded by refreshing
-	epoch      atomic.Uint64 // of the state; it is set after the state
-	news       chan uint64   // version that the bus told of
-	announced  atomic.Uint64 // latest version seen on the change feed
+	storeEpoch uint64            // of the store that has sent the state; guarded by refreshing
+	epoch      atomic.Uint64     // of the state; it is set after the state
+	news       chan announcement // the latest one that Run has not taken
+	announced  atomic.Uint64     // latest version seen on the change feed
 	hashing    chan struct{}
 	hashQueue  atomic.Int64                    // callers that wait for hashing
 	lastHash   atomic.Int64                    // duration of the last hash, in nanoseconds
@@ -150,7 +151,8 @@ type Guard struct {
 // New returns a Guard. The caller must start Run, RunRounds, RunSharing and RunKeys.
 func New(c Config, d Deps) *Guard {
 	g := &Guard{
-		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan uint64, 1), kept: make(chan struct{}, 1),
+		Config: c, Deps: d, loaded: make(chan struct{}), news: make(chan announcement, 1),
+		kept: make(chan struct{}, 1), changed: make(chan struct{}, 1),
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), wanted: make(chan struct{}, 1),
 	}
 	g.passKey = auth.NewKey(0)
@@ -166,35 +168,42 @@ func New(c Config, d Deps) *Guard {
 // refreshPause is between tries to reach a store.
 const refreshPause = 100 * time.Millisecond
 
-// Run keeps the copy fresh until ctx ends, and returns its error.
+// Run loads the copy, and updates it whenever the change feed reports another version. It asks a store that has reached
+// the position of that report. It returns ctx's error.
 func (g *Guard) Run(ctx context.Context) error {
-	version := uint64(0)
+	var wanted announcement
 	for {
-		s, err := g.refresh(ctx, store.Floor{})
-		if err == nil && s.Version >= version {
-			select {
-			case version = <-g.news:
-			case <-ctx.Done():
-				return ctx.Err()
-			}
-			continue
+		s, err := g.refresh(ctx, store.FloorAt(wanted.at, 0))
+		var retry <-chan time.Time
+		if err != nil || s.Version < wanted.version || g.epoch.Load() < uint64(wanted.at.Epoch) {
+			retry = time.After(refreshPause)
 		}
-		if err := clock.Sleep(ctx, refreshPause); err != nil {
-			return err
+		select {
+		case wanted = <-g.news:
+		case <-retry:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }
 
-// Heard says which version the bus told of. It does not block.
-func (g *Guard) Heard(version uint64) {
-	g.announced.Store(version)
-	if s := g.state.Load(); s == nil || s.Version == version {
+// announcement is the version of the users and roles at a position of the change feed.
+type announcement struct {
+	version uint64
+	at      logid.ID
+}
+
+// Heard receives the version at each position of the change feed, and passes each new version to Run. It does not block.
+// Its calls must not overlap.
+func (g *Guard) Heard(version uint64, at logid.ID) {
+	if g.announced.Swap(version) == version {
 		return
 	}
 	select {
-	case g.news <- version:
-	default: // what is waiting makes Run look, too
+	case <-g.news: // outdated
+	default:
 	}
+	g.news <- announcement{version, at}
 }
 
 // refresh updates the copy from a store that has reached floor. The copy never returns to an earlier version, so the
@@ -264,6 +273,7 @@ func (g *Guard) keep(s *auth.State, epoch, storeEpoch uint64) *auth.State {
 		close(g.loaded)
 	}
 	clock.Wake(g.kept)
+	clock.Wake(g.changed)
 	return s
 }
 

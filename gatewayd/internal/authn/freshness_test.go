@@ -91,11 +91,11 @@ func TestKeepAliveNeedsAConfirmedCopyAfterTheTerm(t *testing.T) {
 }
 
 func TestChangeFeedUpdatesTheCopy(t *testing.T) {
-	New(Config{}, Deps{}).Heard(1) // the feed may precede the first copy
+	New(Config{}, Deps{}).Heard(1, logid.ID{}) // the feed may precede the first copy
 	inShop(t, func(s *shop) {
 		s.changeUnseen(`auth_user_delete {name: "bob"}`)
 		s.cutOff.Store(true)
-		s.g.Heard(1)
+		s.g.Heard(1, logid.ID{})
 		synctest.Wait()
 		s.expect("cached read", errorOf(s.g.MayRead(s.named("bob"), 0, []byte("b"), nil)), errDenied)
 	})

@@ -85,7 +85,7 @@ func TestWatchIsRefusedWhileAnAnnouncedAuthChangeCannotBeLoaded(t *testing.T) {
 		g, stores := staleGateway(t)
 		stores.cutOff.Store(true)
 		stores.unreachable.Store(true)
-		g.Heard(stores.now.Load().Version)
+		g.Heard(stores.now.Load().Version, logid.ID{})
 		if err := g.Watch(t.Context(), []byte("a"), nil); !errors.Is(err, rpctypes.ErrGRPCTimeout) {
 			t.Error(err)
 		}
@@ -134,20 +134,16 @@ func TestCopyOfUsersDependsOnTheStoresPosition(t *testing.T) {
 	}
 }
 
-func TestChangeFeedWaitsForTheUsersOfItsPosition(t *testing.T) {
+// Only a store that has reached the position of the announcement has the change.
+func TestAnnouncedVersionIsFetchedFromAStoreThatHasIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, stores := staleGateway(t)
-		stores.unreachable.Store(true)
-		followed := make(chan error, 1)
-		go func() { followed <- g.Follow(t.Context(), stores.now.Load().Version, logid.ID{Index: 1}) }()
-		time.Sleep(time.Minute) // synctest's clock: several reads time out
-		if len(followed) > 0 {
-			t.Fatal("the change feed continues with outdated users")
-		}
-		stores.unreachable.Store(false)
-		err := <-followed
-		if err != nil || !g.Rules().Enabled {
-			t.Errorf("got %v, and enabled is %t", err, g.Rules().Enabled)
+		version := stores.now.Load().Version
+		g.Heard(version+1, logid.ID{}) // is replaced
+		g.Heard(version, logid.ID{Index: 1})
+		synctest.Wait()
+		if !g.Rules().Enabled || len(g.RulesChanged()) == 0 {
+			t.Errorf("enabled is %t, with %d signals", g.Rules().Enabled, len(g.RulesChanged()))
 		}
 	})
 }

@@ -3,7 +3,6 @@ package authn
 import (
 	"context"
 	"errors"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -13,8 +12,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -63,23 +60,8 @@ func (g *Guard) Recheck(ctx context.Context, key, end []byte) error {
 // Rules returns the copy of the users and roles, or nil before it is loaded. Each change returns another pointer.
 func (g *Guard) Rules() *auth.State { return g.state.Load() }
 
-// Follow receives the version of the users and roles at a position of the change feed, and waits until the copy has that
-// version. It fails only if ctx ends.
-func (g *Guard) Follow(ctx context.Context, version uint64, at logid.ID) error {
-	g.Heard(version)
-	for pause := time.Duration(0); ; pause = refreshPause {
-		if s := g.state.Load(); s != nil && s.Version >= version {
-			return nil
-		}
-		err := clock.Sleep(ctx, pause)
-		if err != nil {
-			return err
-		}
-		limited, cancel := g.Edge.Limit(ctx)
-		_, _ = g.refresh(limited, store.FloorAt(at, 0)) // the next pass sees the result
-		cancel()
-	}
-}
+// RulesChanged is signaled after each change of the copy. It is for one receiver.
+func (g *Guard) RulesChanged() <-chan struct{} { return g.changed }
 
 // MayRead says whether the caller may read a range, as of a version of users and
 // roles or a later one; known is false if the copy is older.

@@ -20,9 +20,8 @@ import (
 
 // Consumers receive the change feed.
 type Consumers struct {
-	// AuthVersion receives the version of the users and roles at each position. It returns once the gateway has that
-	// version, so that the hub checks its watchers against it before they get the events.
-	AuthVersion func(ctx context.Context, version uint64, at logid.ID) error
+	// AuthVersion receives the version of the users and roles at each position. It must not block.
+	AuthVersion func(version uint64, at logid.ID)
 	// DependOn receives each position of the feed before the other consumers do.
 	DependOn func(logid.ID)
 	// Cache is nil if the cache is disabled.
@@ -91,10 +90,7 @@ func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 	s.revision = b.Revision
 	at := logid.FromProto(b.At)
 	s.DependOn(at)
-	err := s.AuthVersion(ctx, b.AuthRevision, at)
-	if err != nil {
-		return err
-	}
+	s.AuthVersion(b.AuthRevision, at)
 	if s.Cache != nil {
 		if err := s.Cache.Accept(b); err != nil {
 			return err
@@ -111,10 +107,7 @@ func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 	}
 	s.epoch, s.revision = p.At.Epoch, p.Revision
 	s.DependOn(p.At)
-	err := s.AuthVersion(ctx, p.AuthRevision, p.At)
-	if err != nil {
-		return err
-	}
+	s.AuthVersion(p.AuthRevision, p.At)
 	if s.Cache != nil {
 		s.Cache.Reset(p)
 	}

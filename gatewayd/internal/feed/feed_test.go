@@ -15,12 +15,9 @@ import (
 func TestVersionOfTheUsersIsReportedBeforeTheEvents(t *testing.T) {
 	var versions []uint64
 	s := sink{floor: &rpc.Floor{}, Consumers: Consumers{
-		AuthVersion: func(_ context.Context, version uint64, _ logid.ID) error {
-			versions = append(versions, version)
-			return nil
-		},
-		DependOn: func(logid.ID) {},
-		Hub:      watch.New(watch.DefaultConfig(), watch.Deps{}),
+		AuthVersion: func(version uint64, _ logid.ID) { versions = append(versions, version) },
+		DependOn:    func(logid.ID) {},
+		Hub:         watch.New(watch.DefaultConfig(), watch.Deps{}),
 	}}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // the hub accepts no events

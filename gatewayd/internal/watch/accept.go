@@ -9,12 +9,11 @@ import (
 )
 
 // accept takes a batch of the change feed. It ignores the revisions that the hub already has, so a repeated or late
-// batch changes nothing. Missing revisions are a gap. Watchers that have lost their permission get none of the batch.
+// batch changes nothing. Missing revisions are a gap.
 func (h *Hub) accept(b *buspb.Batch) {
 	if epoch := logid.Epoch(b.GetAt().GetEpoch()); !h.begun || epoch != h.epoch {
 		h.begin(epoch, b.PrevRevision, b.CompactRevision)
 	}
-	h.followRules()
 	revisions := b.Revisions
 	for len(revisions) > 0 && revisions[0].Revision <= h.current {
 		revisions = revisions[1:]

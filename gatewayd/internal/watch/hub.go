@@ -62,6 +62,8 @@ type Deps struct {
 	// admitted. They must not block. If Rules is nil, a watcher keeps its permission.
 	Rules  func() *auth.State
 	Caller func(ctx context.Context) auth.Caller
+	// RulesChanged is signaled after each change of Rules.
+	RulesChanged <-chan struct{}
 	// MayReopen reports whether the client of ctx could open another stream and watch the ranges there. Nil means that it
 	// could. It must not block.
 	MayReopen func(ctx context.Context, ranges iter.Seq2[[]byte, []byte]) bool
@@ -99,14 +101,16 @@ type Hub struct {
 	// mu guards the fields below, and all watchers and cohorts.
 	mu sync.Mutex
 
-	begun   bool // the rest is known
-	epoch   logid.Epoch
-	current int64 // the newest revision that watchers were given
-	compact int64
-	ring    ring
-	origins origins
-	loginAt dueTime     // when the last stream with a login was opened
-	rules   *auth.State // with which all watchers were last checked
+	begun     bool // the rest is known
+	epoch     logid.Epoch
+	current   int64 // the newest revision that watchers were given
+	compact   int64
+	ring      ring
+	origins   origins
+	loginAt   dueTime        // when the last stream with a login was opened
+	rules     *auth.State    // with which all watchers were last checked
+	held      []*buspb.Batch // wait for newer rules
+	heldBytes int
 
 	streams     map[*stream]struct{}
 	index       *index[*watcher]       // the synced watchers
@@ -177,17 +181,19 @@ func New(cfg Config, deps Deps) *Hub {
 	}
 }
 
-// Accept takes the next batch of the bus. It waits while the hub is busy; what
-// clients ask after it returned finds the batch there. It returns ctx's error,
-// or etcd's "server stopped" once Run has ended.
+// Accept takes the next batch of the change feed, and waits while the hub is busy. A request that follows finds the batch
+// there, unless the batch waits for newer users and roles. Accept returns ctx's error, or etcd's "server stopped" once Run
+// has ended.
 func (h *Hub) Accept(ctx context.Context, b *buspb.Batch) error {
-	return h.update(ctx, func() { h.accept(b) })
+	return h.update(ctx, func() { h.admit(b) })
 }
 
-// Reset says that batches up to p are not to be had; watchers read the history
-// up to there. It waits and fails as Accept does.
+// Reset reports that the batches up to p are unavailable, so watchers read the history up to there. It waits and fails
+// as Accept does.
 func (h *Hub) Reset(ctx context.Context, p bus.Position) error {
-	return h.Accept(ctx, &buspb.Batch{At: p.At.Proto(), PrevRevision: p.Revision, Revision: p.Revision, CompactRevision: p.CompactRevision})
+	return h.Accept(ctx, &buspb.Batch{
+		At: p.At.Proto(), PrevRevision: p.Revision, Revision: p.Revision, CompactRevision: p.CompactRevision, AuthRevision: p.AuthRevision,
+	})
 }
 
 // Compacted tells of a compaction ahead of its batch, for the client that asked for it. It
@@ -272,7 +278,7 @@ func (h *Hub) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// serveNext handles one request, result or timer. The caller holds the lock, which serveNext releases while it waits.
+// serveNext handles one request, result, timer or change of the rules. The caller holds the lock, which serveNext releases while it waits.
 func (h *Hub) serveNext(ctx context.Context) {
 	var tick <-chan time.Time
 	if h.ticker != nil {
@@ -287,6 +293,8 @@ func (h *Hub) serveNext(ctx context.Context) {
 		handle = func() { h.onResult(r) }
 	case <-tick:
 		handle = func() { h.onTick(h.deps.Clock.Now()) }
+	case <-h.deps.RulesChanged:
+		handle = h.onRulesChanged
 	case <-h.tickerStarted:
 	case <-ctx.Done():
 	}

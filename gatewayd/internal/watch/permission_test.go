@@ -2,6 +2,7 @@ package watch_test
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -47,19 +48,38 @@ func withRules(rules *atomic.Pointer[auth.State]) option {
 	}
 }
 
-func TestRevokedWatcherGetsNoEventOfTheBatch(t *testing.T) {
-	var rules atomic.Pointer[auth.State]
-	w := newWorld(t, withRules(&rules))
-	w.put(put("a", "1"))
-	c := w.client()
-	c.watch(key("a"))
-	rules.Store(&auth.State{Enabled: true})
-	w.put(put("a", "2"))
-	if got := c.recv(); !got.Canceled || got.CancelReason != rpctypes.ErrGRPCUserEmpty.Error() {
-		t.Fatalf("got %v", got)
+// The rules arrive after the batches that follow their change. The larger loads exceed what the hub holds back.
+func TestEventsWaitForTheRulesOfTheirBatch(t *testing.T) {
+	for _, c := range []struct {
+		batches, bytes int
+		revoked        bool
+	}{{3, 1, true}, {3, 1, false}, {5000, 1, true}, {5000, 1, false}, {20, 1 << 20, false}} {
+		var rules atomic.Pointer[auth.State]
+		changed := make(chan struct{})
+		w := newWorld(t, withRules(&rules), func(_ *watch.Config, d *watch.Deps) { d.RulesChanged = changed })
+		w.put(put("a", "before"))
+		client := w.client()
+		client.watch(key("a"))
+		for range c.batches {
+			w.store.write(put("a", strings.Repeat("x", c.bytes)))
+			b := w.store.batch()
+			b.AuthRevision = 1
+			must(w.hub.Accept(w.ctx, b))
+		}
+		rules.Store(&auth.State{Version: 1, Enabled: c.revoked})
+		changed <- struct{}{}
+		if !c.revoked {
+			if got := len(client.events(c.batches)); got != c.batches {
+				t.Errorf("%+v: got %d events", c, got)
+			}
+			continue
+		}
+		if got := client.recv(); !got.Canceled || got.CancelReason != rpctypes.ErrGRPCUserEmpty.Error() {
+			t.Fatalf("%+v: got %v", c, got)
+		}
+		w.put(put("a", "after"))
+		client.silent()
 	}
-	w.put(put("a", "3"))
-	c.silent()
 }
 
 func TestPermissionThatIsLostDuringACreateRefusesIt(t *testing.T) {

@@ -1,20 +1,79 @@
 package watch
 
-import pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+import (
+	"slices"
 
-// followRules cancels the watchers that have lost their permission, if the users or roles have changed since its last
-// call. It runs before each batch, and the caller of Accept ensures that the rules are as recent as the batch. So a
-// watcher receives no event that was written after its permission was revoked.
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"github.com/quartet-kv/quartet/proto/buspb"
+)
+
+// A watcher must receive no event that was written after it lost its permission. Each batch names a version of the users
+// and roles, the rules, which the gateway fetches separately. The hub holds a batch back until it has checked all watchers
+// against that version. It cannot simply wait, because a store in the same process runs Accept and must serve the fetch.
+
+// These limit the batches that are held back. The oldest ones are dropped, and their watchers then read the history.
+const (
+	heldBatchesMax = 4096
+	heldBytesMax   = 16 << 20
+)
+
+// admit accepts a batch after those that are held back, or holds it back too.
+func (h *Hub) admit(b *buspb.Batch) {
+	h.followRules()
+	if h.isChecked(b) {
+		h.acceptHeld(len(h.held))
+		h.accept(b)
+		return
+	}
+	h.held = append(h.held, b)
+	h.heldBytes += proto.Size(b)
+	for len(h.held) > heldBatchesMax || (len(h.held) > 1 && h.heldBytes > heldBytesMax) {
+		h.takeHeld()
+	}
+}
+
+// onRulesChanged accepts the batches that have waited for the new rules. A new epoch can lower the version, so it looks
+// for the last such batch.
+func (h *Hub) onRulesChanged() {
+	h.followRules()
+	for i, b := range slices.Backward(h.held) {
+		if h.isChecked(b) {
+			h.acceptHeld(i + 1)
+			return
+		}
+	}
+}
+
+// isChecked reports whether the watchers were checked against the rules of a batch, or against later ones.
+func (h *Hub) isChecked(b *buspb.Batch) bool {
+	return h.deps.Rules == nil || (h.rules != nil && h.rules.Version >= b.AuthRevision)
+}
+
+func (h *Hub) acceptHeld(count int) {
+	for range count {
+		h.accept(h.takeHeld())
+	}
+}
+
+// takeHeld removes and returns the oldest batch that is held back.
+func (h *Hub) takeHeld() *buspb.Batch {
+	b := h.held[0]
+	h.held[0] = nil
+	h.held = h.held[1:]
+	h.heldBytes -= proto.Size(b)
+	return b
+}
+
+// followRules checks all watchers if the rules have changed since the last check.
 func (h *Hub) followRules() {
-	if h.deps.Rules == nil {
+	if h.deps.Rules == nil || h.deps.Rules() == h.rules {
 		return
 	}
-	rules := h.deps.Rules()
-	if rules == h.rules {
-		return
-	}
-	h.rules = rules
-	if !rules.Enabled {
+	h.rules = h.deps.Rules()
+	if !h.rules.Enabled {
 		return
 	}
 	for s := range h.streams {
