@@ -22,6 +22,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/balancer"
 	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/services/trust"
 )
 
@@ -103,6 +104,7 @@ func runBalancer(ctx context.Context, c balancer.Config, discovery srvDiscovery)
 	return b.Run(ctx)
 }
 
+// parseEndpoints returns the host and port of each address or URL. Its error omits a password.
 func parseEndpoints(list []string) ([]balancer.Endpoint, error) {
 	if len(list) == 0 {
 		return nil, errors.New("--endpoints is empty: specify at least one client address")
@@ -116,7 +118,7 @@ func parseEndpoints(list []string) ([]balancer.Endpoint, error) {
 		host, port, _ := net.SplitHostPort(addr) // both are empty after an error
 		n, err := strconv.ParseUint(port, 10, 16)
 		if err != nil || n == 0 || host == "" {
-			return nil, fmt.Errorf("--endpoints=%s: use host:port, or a URL with a port", given)
+			return nil, fmt.Errorf("--endpoints=%s: use host:port, or a URL with a port", keytext.HidePassword(given))
 		}
 		endpoints = append(endpoints, balancer.Endpoint{Host: host, Port: uint16(n)})
 	}

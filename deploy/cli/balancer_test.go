@@ -34,9 +34,9 @@ func TestBalancerEndpoints(t *testing.T) {
 	if want := []balancer.Endpoint{{Host: "a", Port: 1}, {Host: "b", Port: 2}, {Host: "::1", Port: 3}}; err != nil || !slices.Equal(got, want) {
 		t.Errorf("parsed %v, %v", got, err)
 	}
-	for _, bad := range [][]string{nil, {"a"}, {"http://a"}, {":1"}, {"a:0"}, {"a:65536"}, {"a:1", "unix:socket"}} {
-		if _, err := parseEndpoints(bad); err == nil {
-			t.Errorf("%q was accepted", bad)
+	for _, bad := range [][]string{nil, {"a"}, {"http://a"}, {":1"}, {"a:0"}, {"a:65536"}, {"a:1", "unix:socket"}, {"u:secret@a:1"}} {
+		if _, err := parseEndpoints(bad); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: got %v", bad, err)
 		}
 	}
 }

@@ -42,7 +42,7 @@ func hasMalformedPassword(flag, value string) bool {
 	if flag == "nats" {
 		return strings.Contains(value, "@") && !wellFormedNATS.MatchString(value)
 	}
-	isAddress := addressFlag.MatchString(flag) || daemonFlag.MatchString(flag) || strings.Contains(value, "://")
+	isAddress := addressFlag.MatchString(flag) || daemonFlag.MatchString(flag) || (strings.Contains(value, "://") && !strings.HasSuffix(flag, "-token"))
 	return isAddress && HidePassword(value) != value && !wellFormed.MatchString(value)
 }
 

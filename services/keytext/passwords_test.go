@@ -27,6 +27,7 @@ func TestUsableSettingsPass(t *testing.T) {
 		{"data-dir", "/var/lib/a:b@c", ""},
 		{"client-cert-allowed-cn", "system:me@example.org", ""},
 		{"listen", "unix:@abstract", ""},
+		{"initial-cluster-token", "https://a:b/c@d", "https://a:xxxxx@d"},
 		{"consensus", "a:1,http://b:1,unix:/run/quartet@1/socket", ""},
 		{"listen-peer-urls", "http://a:1, unixs:///run/quartet@1/localhost:2380", ""},
 		{"initial-cluster", "a@x=http://a:1,b@x=http://b:1", ""},

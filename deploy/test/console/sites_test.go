@@ -74,7 +74,7 @@ func TestOtherSitesGetNothing(t *testing.T) {
 	p.must(nil, cluster.WaitReady(p.ctx))
 	try(foreign, api, "")
 	try(rebound(api)+"/version", rebound(api), everything)
-	try(listed, api, "read,watch") // the disguised request has a header that CORS does not allow
+	try(listed, api, everything)
 	p.do(chromedp.Navigate(rebound(console) + "/api/keys"))
 	p.sees("body", `^\{`)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// Hosts has the names that the operator has given to a gateway. "*" matches no name.
+// Hosts has the names that the operator has given to a gateway. A name may have a port, which is ignored. "*" matches no name.
 type Hosts []string
 
 // Trust reports whether the host of a request is safe from DNS rebinding. With TLS, the browser has checked the name
@@ -26,16 +26,18 @@ func (h Hosts) Trust(r *http.Request) bool {
 	host := Hostname(r)
 	_, err := netip.ParseAddr(host)
 	return r.TLS != nil || err == nil || strings.HasSuffix("."+host, ".localhost") ||
-		slices.ContainsFunc(h, func(name string) bool { return name != "*" && strings.EqualFold(name, host) })
+		slices.ContainsFunc(h, func(name string) bool { return name != "*" && hostname(strings.TrimSpace(name)) == host })
 }
 
 // Hostname returns the host of a request in lower case, without the port.
-func Hostname(r *http.Request) string { return strings.ToLower((&url.URL{Host: r.Host}).Hostname()) }
+func Hostname(r *http.Request) string { return hostname(r.Host) }
+
+func hostname(host string) string { return strings.ToLower((&url.URL{Host: host}).Hostname()) }
 
 // RefuseHost responds to a request whose host is not trusted.
 func RefuseHost(w http.ResponseWriter, r *http.Request) {
 	message := fmt.Sprintf("the name %q is unknown here, so it may belong to another web site; use an IP address, localhost or TLS, "+
-		"or allow the name with --host-whitelist=%q", Hostname(r), "*,"+Hostname(r))
+		"or append the name to --host-whitelist, as in %q", Hostname(r), "*,"+Hostname(r))
 	http.Error(w, message, http.StatusMisdirectedRequest)
 }
 
@@ -58,8 +60,27 @@ var protection = http.NewCrossOriginProtection()
 
 // CrossOrigin reports whether a script or a form of another origin has made a request. A link on such a page does not count.
 func CrossOrigin(r *http.Request) bool {
-	if r.Header.Get("Origin") != "" { // net/http passes every GET, but a WebSocket begins with one
-		r = &http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}
+	origin := r.Header.Get("Origin")
+	if origin == "" {
+		return protection.Check(r) != nil
 	}
-	return protection.Check(r) != nil
+	if !Sent(r) { // a WebSocket library may spell its target with another case, scheme or port
+		u, err := url.Parse(origin)
+		if origin == r.Host || (err == nil && strings.EqualFold(u.Hostname(), Hostname(r))) {
+			return false
+		}
+	}
+	// net/http passes every GET, but a WebSocket begins with one.
+	return protection.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil
+}
+
+// RefuseOrigin responds to a request from another origin. Any site can hide behind the origin "null", so the response
+// does not suggest to allow that one.
+func RefuseOrigin(w http.ResponseWriter, r *http.Request) {
+	origin := r.Header.Get("Origin")
+	remedy := fmt.Sprintf("allow this one with --cors=%q", origin)
+	if origin == "null" || origin == "" {
+		remedy = "serve the page over HTTP instead of from a file, and add its origin to --cors"
+	}
+	http.Error(w, "requests from other web sites are refused; "+remedy, http.StatusForbidden)
 }

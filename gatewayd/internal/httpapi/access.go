@@ -34,10 +34,10 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch origin := r.Header.Get("Origin"); {
 	case slices.Contains(a.config.CORS, "*"):
 		allowOrigin(w, "*")
-	case origin != "" && slices.Contains(a.config.CORS, origin):
+	case origin != "" && listsOrigin(a.config.CORS, origin):
 		allowOrigin(w, origin)
 	case browser.CrossOrigin(r):
-		http.Error(w, fmt.Sprintf("requests from other web sites are refused; allow this one with --cors=%q", origin), http.StatusForbidden)
+		browser.RefuseOrigin(w, r)
 		return
 	case browser.Sent(r) && !a.config.Hosts.Trust(r):
 		browser.RefuseHost(w, r)
@@ -48,6 +48,11 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	a.next.ServeHTTP(w, r)
+}
+
+// listsOrigin accepts an origin as people copy it from the address bar.
+func listsOrigin(list []string, origin string) bool {
+	return slices.ContainsFunc(list, func(listed string) bool { return strings.EqualFold(strings.Trim(listed, " /"), origin) })
 }
 
 func allowed(list []string, one string) bool {

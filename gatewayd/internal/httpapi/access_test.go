@@ -25,7 +25,7 @@ func TestRequestsNeedAnAllowedHostOriginAndCertificate(t *testing.T) {
 		{url: "https://localhost/v3beta/kv/put", commonName: "root", namesUsers: true, want: http.StatusBadRequest},
 	} {
 		a := &access{
-			config:     Config{CORS: []string{page}, HostWhitelist: []string{"localhost"}},
+			config:     Config{CORS: []string{" https://Page.example/"}, HostWhitelist: []string{"localhost"}},
 			namesUsers: func() bool { return c.namesUsers }, next: http.NotFoundHandler(),
 		}
 		r := httptest.NewRequest(http.MethodPost, c.url, nil)
@@ -59,26 +59,29 @@ func TestDefaultsRefuseOtherSitesAndNoProgram(t *testing.T) {
 		served    = ""
 	)
 	for name, c := range map[string]struct{ request, headers, flag string }{
-		"curl":                   {"POST http://quartet:2379", "", served},
-		"PowerShell":             {"POST http://db.example", "User-Agent: Mozilla/5.0 PowerShell/7", served},
-		"Prometheus":             {"GET http://db.example", "User-Agent: Prometheus/3|Accept-Encoding: gzip", served},
-		"Node.js":                {"GET http://db.example", "User-Agent: node|Accept-Language: *|Sec-Fetch-Mode: cors", served},
-		"Deno":                   {"POST http://db.example", "User-Agent: Deno/2|Accept-Language: *", served},
-		"websocket-client":       {"GET http://db.example:2379", socket + "Origin: http://db.example:2379", served},
-		"URL as the origin":      {"GET http://quartet:2379", socket + "Origin: ws://quartet:2379/v3/watch", served},
-		"link":                   {"GET http://127.0.0.1:2379", crossSite, served},
-		"browser at own name":    {"GET http://DB.own:2379", chromium, served},
-		"browser under loopback": {"GET http://app.localhost", chromium, served},
-		"browser with TLS":       {"POST https://db.example", chromium + "Origin: https://db.example", served},
-		"form":                   {"POST http://127.0.0.1:2379", crossSite + "Origin: https://site.example", "--cors"},
-		"hidden origin":          {"POST http://10.0.0.1:2379", chromium + "Origin: null", "--cors"},
-		"other port":             {"POST http://localhost:2379", chromium + "Origin: http://localhost:3000", "--cors"},
-		"preflight":              {"OPTIONS http://localhost:2379", chromium + "Origin: https://site.example", "--cors"},
-		"WebSocket":              {"GET https://db.example", socket + chromium + "Origin: https://site.example", "--cors"},
-		"rebound POST":           {"POST http://site.example:2379", "Origin: http://site.example:2379", "--host-whitelist"},
-		"rebound WebSocket":      {"GET http://site.example", socket + chromium + "Origin: http://site.example", "--host-whitelist"},
-		"rebound disguised GET":  {"GET http://site.example", "User-Agent: curl|Accept-Language: ", "--host-whitelist"},
-		"rebound like localhost": {"GET http://notlocalhost", chromium, "--host-whitelist"},
+		"curl":                      {"POST http://quartet:2379", "", served},
+		"PowerShell":                {"POST http://db.example", "User-Agent: Mozilla/5.0 PowerShell/7", served},
+		"Prometheus":                {"GET http://db.example", "User-Agent: Prometheus/3|Accept-Encoding: gzip", served},
+		"Node.js":                   {"GET http://db.example", "User-Agent: node|Accept-Language: *|Sec-Fetch-Mode: cors", served},
+		"Deno":                      {"POST http://db.example", "User-Agent: Deno/2|Accept-Language: *", served},
+		"websocket-client":          {"GET http://db.example:2379", socket + "Origin: http://db.example:2379", served},
+		"URL as the origin":         {"GET http://quartet:2379", socket + "Origin: ws://quartet:2379/v3/watch", served},
+		"origin without a port":     {"GET http://Quartet:80", socket + "Origin: http://quartet", served},
+		"origin without a scheme":   {"GET http://quartet:2379", socket + "Origin: quartet:2379", served},
+		"WebSocket of another port": {"GET http://localhost:2379", socket + chromium + "Origin: http://localhost:3000", "--cors"},
+		"link":                      {"GET http://127.0.0.1:2379", crossSite, served},
+		"browser at own name":       {"GET http://DB.own:2379", chromium, served},
+		"browser under loopback":    {"GET http://app.localhost", chromium, served},
+		"browser with TLS":          {"POST https://db.example", chromium + "Origin: https://db.example", served},
+		"form":                      {"POST http://127.0.0.1:2379", crossSite + "Origin: https://site.example", "--cors"},
+		"hidden origin":             {"POST http://10.0.0.1:2379", chromium + "Origin: null", "add its origin to --cors"},
+		"other port":                {"POST http://localhost:2379", chromium + "Origin: http://localhost:3000", "--cors"},
+		"preflight":                 {"OPTIONS http://localhost:2379", chromium + "Origin: https://site.example", "--cors"},
+		"WebSocket":                 {"GET https://db.example", socket + chromium + "Origin: https://site.example", "--cors"},
+		"rebound POST":              {"POST http://site.example:2379", "Origin: http://site.example:2379", "--host-whitelist"},
+		"rebound WebSocket":         {"GET http://site.example", socket + chromium + "Origin: http://site.example", "--host-whitelist"},
+		"rebound disguised GET":     {"GET http://site.example", "User-Agent: curl|Accept-Language: ", "--host-whitelist"},
+		"rebound like localhost":    {"GET http://notlocalhost", chromium, "--host-whitelist"},
 	} {
 		method, url, _ := strings.Cut(c.request, " ")
 		r := httptest.NewRequest(method, url+"/v3/watch", nil)
@@ -87,7 +90,7 @@ func TestDefaultsRefuseOtherSitesAndNoProgram(t *testing.T) {
 			r.Header.Set(key, value)
 		}
 		w := httptest.NewRecorder()
-		a := &access{config: Config{Hosts: []string{"*", "db.own"}}, namesUsers: func() bool { return false }, next: http.NotFoundHandler()}
+		a := &access{config: Config{Hosts: []string{"*", " db.own:2379"}}, namesUsers: func() bool { return false }, next: http.NotFoundHandler()}
 		a.ServeHTTP(w, r)
 		if (w.Code == http.StatusNotFound) != (c.flag == served) || !strings.Contains(w.Body.String(), c.flag) {
 			t.Errorf("%s: got %d, %s", name, w.Code, w.Body)

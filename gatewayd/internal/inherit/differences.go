@@ -21,6 +21,9 @@ const (
 
 // Brief returns a value as short text that is safe in logs and terminals. A hash distinguishes long values.
 func Brief(value string) string {
+	if value == "" {
+		return "empty"
+	}
 	if len(value) <= valueBytesMax {
 		return keytext.Escape([]byte(value))
 	}
