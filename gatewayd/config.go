@@ -68,6 +68,8 @@ type Config struct {
 	Inherit bool
 	// specified names the flags that the command line, the environment or the configuration file has set.
 	specified []string
+	// guardsPassed is guardCheck.passed, or nil without Inherit.
+	guardsPassed <-chan struct{}
 
 	// RequestBytesMax bounds an encoded command; a message may be 512 KiB
 	// larger.

@@ -1,8 +1,11 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/gatewayd/internal/identity"
@@ -10,41 +13,54 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/cluster"
 )
 
-// enforceGuards fails if the gateway must not start with the guards of c. Otherwise it returns a loop that fails when the
-// gateway must stop. If no store responds at the start, the loop makes up for the comparison with the registered gateways.
-func (g *Gatewayd) enforceGuards(ctx context.Context, c Config, self identity.Gateway) (func(context.Context) error, error) {
-	enforcer := inherit.Enforcer{
-		Self:     &logpb.Gateway{Name: self.Name, ClientUrls: self.ClientURLs, Settings: self.Settings},
-		Explicit: c.explicitGuards(),
-	}
-	compared := false
-	check := func(ctx context.Context) error {
-		view := g.directory.View()
-		if compared {
-			return enforcer.WhileRunning(view)
-		}
-		status, err := members.StoreStatus(ctx, g.directory, view.Leader)
-		compared = err == nil
-		return enforcer.AtStart(view, status.GetGateways())
-	}
-	return func(ctx context.Context) (err error) {
-		for err == nil {
-			err = clock.Sleep(ctx, clock.UntilNext(fleet.Period))
-			if err == nil {
-				err = check(ctx)
-			}
-		}
-		return err
-	}, check(ctx)
+// comparePause is the pause between two attempts to read the registered gateways.
+const comparePause = 100 * time.Millisecond
+
+// guardCheck stops a separate gateway that lacks a guard on access.
+type guardCheck struct {
+	enforcer  inherit.Enforcer
+	directory *cluster.Directory
+	// passed is closed once the gateway may serve keys. Until then, it behaves like a gateway that reaches no store.
+	passed chan struct{}
 }
 
-// explicitGuards returns the specified flags, by the names of their guards. A gateway that is told to require certificates
-// and still requires none, because it has no TLS, does not do what its operator has chosen.
+func newGuardCheck(c Config, self identity.Gateway, directory *cluster.Directory) *guardCheck {
+	row := &logpb.Gateway{Name: self.Name, ClientUrls: self.ClientURLs, Settings: self.Settings}
+	return &guardCheck{enforcer: inherit.Enforcer{Self: row, Explicit: c.explicitGuards()}, directory: directory, passed: make(chan struct{})}
+}
+
+// start makes the check for a starting gateway. In the split mode it passes only once a store has listed the other gateways.
+func (g *guardCheck) start(ctx context.Context) error {
+	view := g.directory.View()
+	status, unknown := members.StoreStatus(ctx, g.directory, view.Leader)
+	err := g.enforcer.AtStart(view, status.GetGateways())
+	if err == nil && (unknown == nil || !inherit.IsSplit(view)) {
+		close(g.passed)
+	}
+	return err
+}
+
+// run repeats start until it has passed, and then follows the members. It returns the reason to stop, or ctx's error.
+func (g *guardCheck) run(ctx context.Context) (err error) {
+	for err == nil {
+		select {
+		case <-g.passed:
+			err = cmp.Or(clock.Sleep(ctx, clock.UntilNext(fleet.Period)), g.enforcer.WhileRunning(g.directory.View()))
+		default:
+			err = cmp.Or(clock.Sleep(ctx, comparePause), g.start(ctx))
+		}
+	}
+	return err
+}
+
+// explicitGuards names the guards whose absence the operator has chosen. To name an address is no such choice, unless it has a
+// scheme. Nor is it one to require certificates, if the gateway then requires none because it has no TLS.
 func (c Config) explicitGuards() []string {
 	flags := slices.DeleteFunc(slices.Clone(c.specified), func(name string) bool { return name == "client-cert-auth" && c.TLS.ClientCertAuth })
-	if slices.Contains(flags, "client-listen") {
+	if slices.ContainsFunc(c.ClientListen, func(addr string) bool { return strings.Contains(addr, "://") }) {
 		flags = append(flags, "listen-client-urls")
 	}
 	return flags

@@ -62,25 +62,31 @@ func TestGatewayRefusesToLackAGuardOnAccess(t *testing.T) {
 	mutual := secure + "--trusted-ca-file=" + dir + "/ca.crt "
 	all := mutual + "--client-crl-file=" + dir + "/crl --client-cert-allowed-cn=a --client-cert-allowed-hostname=a "
 	for name, c := range map[string]struct{ gateway, member, want string }{
-		"defaults":                {"", "", ""},
-		"same guards":             {all, all, ""},
-		"stricter gateway":        {all + "--without-json", "--cors=*", ""},
-		"no TLS":                  {"", secure, "listen-client-urls"},
-		"chosen address":          {"--client-listen=http://localhost:1", secure, ""},
-		"no certificates":         {secure, all, "client-cert-auth"},
-		"certificates waived":     {secure + "--client-cert-auth=false", all, ""},
-		"certificates but no TLS": {all + "--client-cert-auth --client-listen=http://localhost:1", all, "client-cert-auth"},
-		"any CA":                  {secure + "--client-cert-auth", mutual, "trusted-ca-file"},
-		"any certificate":         {mutual, all, "client-cert-allowed-cn client-cert-allowed-hostname client-crl-file"},
-		"rules waived":            {mutual + "--client-crl-file= --client-cert-allowed-cn=b --client-cert-allowed-hostname=", all, ""},
-		"HTTP":                    {"", "--without-json --host-whitelist=a", "host-whitelist without-json"},
-		"HTTP waived":             {"--without-json=false --host-whitelist=* --cors=*", "--without-json --host-whitelist=a", ""},
-		"no guards on access":     {secure, secure + "--tls-min-version=TLS1.3 --audit-log-file=a", ""},
+		"defaults":                 {"", "", ""},
+		"same guards":              {all, all, ""},
+		"stricter gateway":         {all + "--without-json", "--cors=*", ""},
+		"no TLS":                   {"", secure, "listen-client-urls"},
+		"address without a scheme": {"--client-listen=:1", secure, "listen-client-urls"},
+		"chosen address":           {"--client-listen=http://localhost:1", secure, ""},
+		"no certificates":          {secure, all, "client-cert-auth"},
+		"certificates waived":      {secure + "--client-cert-auth=false", all, ""},
+		"certificates but no TLS":  {all + "--client-cert-auth --client-listen=http://localhost:1", all, "client-cert-auth"},
+		"any CA":                   {secure + "--client-cert-auth", mutual, "trusted-ca-file"},
+		"any certificate":          {mutual, all, "client-cert-allowed-cn client-cert-allowed-hostname client-crl-file"},
+		"rules waived":             {mutual + "--client-crl-file= --client-cert-allowed-cn=b --client-cert-allowed-hostname=", all, ""},
+		"HTTP":                     {"", "--without-json --host-whitelist=a", "host-whitelist without-json"},
+		"HTTP waived":              {"--without-json=false --host-whitelist=* --cors=*", "--without-json --host-whitelist=a", ""},
+		"no guards on access":      {secure, secure + "--tls-min-version=TLS1.3 --audit-log-file=a", ""},
 	} {
-		e := enforcer(t, c.gateway)
+		e, other := enforcer(t, c.gateway), registration(t, "other", c.member)
+		other.Separate = true
+		err := e.AtStart(membersWith(t, c.gateway), []*logpb.Gateway{other})
+		if err != nil {
+			t.Errorf("%s: a gateway cannot follow the members before another gateway does: %v", name, err)
+		}
 		for when, err := range map[string]error{
 			"beside one member":  e.AtStart(membersWith(t, c.gateway, c.member), nil),
-			"beside one gateway": e.AtStart(cluster.View{}, []*logpb.Gateway{registration(t, "other", c.member)}),
+			"beside one gateway": e.AtStart(cluster.View{}, []*logpb.Gateway{other}),
 			"after all members":  e.WhileRunning(membersWith(t, c.member, c.member)),
 		} {
 			if refusedFlags(err) != c.want {

@@ -229,11 +229,13 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	selector.Gateway.Settings = c.registeredSettings()
 	var guard daemon.Stage
 	if c.Inherit {
-		enforce, err := g.enforceGuards(ctx, c, selector.Gateway)
+		check := newGuardCheck(c, selector.Gateway, g.directory)
+		err = check.start(ctx)
 		if err != nil {
 			return err
 		}
-		guard = daemon.Stage{enforce}
+		guard = daemon.Stage{check.run}
+		c.guardsPassed = check.passed
 	}
 	stages, ready, err := wire(c, g.deps, g.directory, g.reach, g.listeners, selector, id, logs)
 	if err != nil {

@@ -25,7 +25,7 @@ lose() {
 }
 
 # lose_guard succeeds if the new gateways would lack a guard on access. They would refuse to start beside the old ones.
-lose_guard() { lose _TRUSTED_CA_FILE _CLIENT_CRL_FILE _ALLOWED_CN _ALLOWED_HOSTNAME _HOST_WHITELIST _WITHOUT_JSON; }
+lose_guard() { lose GATEWAYD_CERT_FILE _TRUSTED_CA_FILE _CLIENT_CRL_FILE _ALLOWED_CN _ALLOWED_HOSTNAME _HOST_WHITELIST _WITHOUT_JSON; }
 
 # scale_gateways removes surplus gateways that do not serve before Compose chooses any, because Compose goes by their numbers.
 scale_gateways() {

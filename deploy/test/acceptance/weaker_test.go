@@ -1,8 +1,11 @@
 package acceptance
 
 import (
+	"slices"
 	"strings"
 	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/ports"
@@ -14,13 +17,15 @@ const strictHosts = "--host-whitelist=127.0.0.1"
 type addedGateways struct {
 	t  *testing.T
 	tg *target
+	// consensus is the address of a member.
+	consensus string
 }
 
 // start returns the address of a new gateway.
 func (a addedGateways) start(name string, flags ...string) string {
 	port, err := ports.Free(1)
 	if err == nil {
-		args := []string{"gatewayd", "--name=" + name, "--client-listen=" + ports.Loopback(port), "--consensus=" + a.tg.Members()[0].Peer}
+		args := []string{"gatewayd", "--name=" + name, "--client-listen=" + ports.Loopback(port), "--consensus=" + a.consensus}
 		err = a.tg.Add(name, append(args, flags...)...)
 	}
 	if err != nil {
@@ -55,7 +60,7 @@ func (a addedGateways) refuses(name string) {
 func TestWeakerGatewayServesUntilAllMembersAreStricter(t *testing.T) {
 	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
-		a, ctx := addedGateways{t, tg}, slowContext(t)
+		a, ctx := addedGateways{t, tg, tg.Members()[0].Peer}, slowContext(t)
 		running := a.start("running")
 		for i, m := range tg.Members() {
 			a.serves(running)
@@ -79,13 +84,33 @@ func TestWeakerGatewayServesUntilAllMembersAreStricter(t *testing.T) {
 	}, harness.Compact)
 }
 
-func TestGatewayDoesNotStartBesideAStricterSeparateOne(t *testing.T) {
+func TestWeakerGatewayServesNobodyInTheSplitMode(t *testing.T) {
 	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
-		a := addedGateways{t, tg}
+		processes := tg.Processes()
+		consensus := processes[slices.IndexFunc(processes, func(p harness.Process) bool { return p.Name == "consensusd-1" })]
+		a, ctx := addedGateways{t, tg, consensus.Address}, slowContext(t)
 		a.serves(a.start("strict", strictHosts))
 		a.start("added")
 		a.refuses("added")
 		a.serves(tg.Endpoints()[0])
-	}, harness.Compact)
+
+		// Without a store, a new gateway cannot know the others. A read waits there until the store is back.
+		u := newUsers(t, tg)
+		u.must(nil, tg.Pause("stored-1"))
+		conn, err := dial(a.start("blind"))
+		u.must(conn, err)
+		defer conn.Close()
+		eventually(ctx, t, "the gateway accepts clients", func() bool { return strings.Contains(tg.Log("blind"), "serving clients") })
+		read := make(chan error)
+		go func() {
+			_, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("key")})
+			read <- err
+		}()
+		u.must(nil, tg.Resume("stored-1"))
+		if <-read == nil {
+			t.Error("the gateway has served a read")
+		}
+		a.refuses("blind")
+	}, harness.Split)
 }

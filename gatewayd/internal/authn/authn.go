@@ -77,6 +77,8 @@ type Deps struct {
 	Reader  rpc.Reader
 	Stores  Stores
 	Terms   Terms
+	// MayLoad, unless it is nil, delays the first copy until it is closed. Every call that needs a permission waits for that copy.
+	MayLoad <-chan struct{}
 	// Clients returns the number of connected clients.
 	Clients func() int64
 	// OldestProtocol is the method of cluster.Directory.
@@ -207,8 +209,15 @@ func (g *Guard) Heard(version uint64, at logid.ID) {
 }
 
 // refresh updates the copy from a store that has reached floor. The copy never returns to an earlier version, so the
-// gateway must end if the cluster has abandoned that store's entries.
+// gateway must end if the cluster has abandoned that store's entries. The first refresh waits for MayLoad.
 func (g *Guard) refresh(ctx context.Context, floor store.Floor) (*auth.State, error) {
+	if g.MayLoad != nil && g.state.Load() == nil {
+		select {
+		case <-g.MayLoad:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
 	s, err := g.load(ctx, floor, true)
 	if errors.Is(err, errUnusable) {
 		return g.load(ctx, floor, false)

@@ -16,13 +16,13 @@ const certificateGuard = "client-cert-auth"
 // accessGuards are the guards that keep clients out and that a gateway can lack without a flag of its own. Each has the
 // setting with which an operator accepts that lack.
 var accessGuards = map[string]string{
-	"listen-client-urls":           "--listen-client-urls=http://HOST:PORT",
+	"listen-client-urls":           "--client-listen=http://HOST:PORT",
 	certificateGuard:               "--client-cert-auth=false",
 	"trusted-ca-file":              `--trusted-ca-file=""`,
 	"client-crl-file":              `--client-crl-file=""`,
 	"client-cert-allowed-cn":       `--client-cert-allowed-cn=""`,
 	"client-cert-allowed-hostname": `--client-cert-allowed-hostname=""`,
-	"cors":                         "--cors with this gateway's origins",
+	"cors":                         "--cors=ORIGINS",
 	"host-whitelist":               `--host-whitelist="*"`,
 	"without-json":                 "--without-json=false",
 }
@@ -55,11 +55,20 @@ type Enforcer struct {
 	Explicit []string
 }
 
-// AtStart returns an error if any member or registered gateway has a stricter access guard. The members count even if
-// they have not registered yet.
+// AtStart returns an error if any member has a stricter access guard, according to its status or its registration. Separate
+// gateways count only in the split mode. Beside members, they could otherwise not follow one by one when a guard is removed.
 func (e Enforcer) AtStart(view cluster.View, registered []*logpb.Gateway) error {
-	return e.check(slices.Concat(memberGateways(view), registered), 1)
+	others := memberGateways(view)
+	for _, g := range registered {
+		if !g.Separate || IsSplit(view) {
+			others = append(others, g)
+		}
+	}
+	return e.check(others, 1)
 }
+
+// IsSplit reports whether no member is known to have its own gateway.
+func IsSplit(view cluster.View) bool { return len(memberGateways(view)) == 0 }
 
 // WhileRunning returns an error if all members have a stricter access guard.
 func (e Enforcer) WhileRunning(view cluster.View) error {
