@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -97,5 +98,35 @@ func TestPermissionThatIsLostDuringACreateRefusesIt(t *testing.T) {
 	c.create(key("a"))
 	if got := c.recv(); !got.Created || !got.Canceled {
 		t.Fatalf("got %v", got)
+	}
+}
+
+func TestWatcherSurvivesANewPasswordButNotANewUserOfItsName(t *testing.T) {
+	rulesAt := func(version, generation uint64) *auth.State {
+		user := &auth.User{User: &authpb.User{Name: []byte("bob"), Roles: []string{auth.Root}}, Generation: generation}
+		return &auth.State{Enabled: true, Version: version, Users: map[string]*auth.User{"bob": user}}
+	}
+	for name, c := range map[string]struct {
+		version, generation uint64
+		ends                bool
+	}{
+		"other changes":              {20, 5, false},
+		"password, then others":      {20, 11, false},
+		"others, then password":      {20, 20, false},
+		"deleted, added and granted": {13, 12, true},
+	} {
+		var rules atomic.Pointer[auth.State]
+		w := newWorld(t, withRules(&rules), func(_ *watch.Config, d *watch.Deps) {
+			d.Caller = func(context.Context) auth.Caller { return auth.Caller{User: "bob", Revision: auth.AnyRevision} }
+		})
+		rules.Store(rulesAt(10, 5))
+		w.put(put("a", "1"))
+		client := w.client()
+		client.watch(key("a"))
+		rules.Store(rulesAt(c.version, c.generation))
+		w.put(put("a", "2"))
+		if got := client.recv(); got.Canceled != c.ends {
+			t.Errorf("%s: got %v", name, got)
+		}
 	}
 }

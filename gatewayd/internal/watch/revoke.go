@@ -6,8 +6,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/auth"
 )
 
 // A watcher must receive no event that was written after it lost its permission. Each batch names a version of the users
@@ -72,12 +74,13 @@ func (h *Hub) followRules() {
 	if h.deps.Rules == nil || h.deps.Rules() == h.rules {
 		return
 	}
+	earlier := h.rules
 	h.rules = h.deps.Rules()
 	if !h.rules.Enabled {
 		return
 	}
 	for s := range h.streams {
-		h.revoke(s)
+		h.revoke(s, earlier)
 	}
 }
 
@@ -86,13 +89,17 @@ func (h *Hub) followRules() {
 // clientv3 hides the reason for the cancellation of an established watcher, but reports the status of a stream. Its stream
 // therefore ends if no watcher remains. The status is final, because clientv3 can deadlock if it resumes several watchers
 // and they are refused.
-func (h *Hub) revoke(s *stream) {
+func (h *Hub) revoke(s *stream, earlier *auth.State) {
 	caller := h.deps.Caller(s.rpc.Context())
+	replaced := mayBeReplaced(caller.User, earlier, h.rules)
 	var revoked []*watcher
 	var reason error
 	for w := range s.active() {
 		key, end := w.want.span.Wire()
 		err := h.rules.Read(caller, key, end)
+		if replaced {
+			err = rpctypes.ErrGRPCPermissionDenied
+		}
 		if err != nil {
 			revoked = append(revoked, w)
 			reason = err
@@ -110,11 +117,19 @@ func (h *Hub) revoke(s *stream) {
 	}
 }
 
+// mayBeReplaced reports whether a name may belong to another user now. A gateway that falls behind gets several changes at
+// once, and a new user then looks like a new password. But a new user needs a deletion before it, and a role after it.
+func mayBeReplaced(name string, earlier, now *auth.State) bool {
+	u := now.User(name)
+	return earlier != nil && u != nil && earlier.Version+1 < u.Generation && u.Generation < now.Version
+}
+
 // recheck returns an error unless the present rules permit a new watcher. They may have changed since Deps.Authorize
 // has admitted it, and followRules may have run in between.
 func (h *Hub) recheck(s *stream, r *pb.WatchCreateRequest) error {
 	if h.deps.Rules == nil {
 		return nil
 	}
-	return h.deps.Rules().Read(h.deps.Caller(s.rpc.Context()), r.Key, r.RangeEnd)
+	h.followRules()
+	return h.rules.Read(h.deps.Caller(s.rpc.Context()), r.Key, r.RangeEnd)
 }
