@@ -90,7 +90,11 @@ func TestWeakerGatewayServesNobodyInTheSplitMode(t *testing.T) {
 		processes := tg.Processes()
 		consensus := processes[slices.IndexFunc(processes, func(p harness.Process) bool { return p.Name == "consensusd-1" })]
 		a, ctx := addedGateways{t, tg, consensus.Address}, slowContext(t)
-		a.serves(a.start("strict", strictHosts))
+		strict := a.start("strict", strictHosts)
+		eventually(ctx, t, "the strict gateway is registered", func() bool {
+			list, err := tg.client.MemberList(ctx)
+			return err == nil && slices.Contains(list.Members[0].ClientURLs, tg.URL(strict))
+		})
 		a.start("added")
 		a.refuses("added")
 		a.serves(tg.Endpoints()[0])
