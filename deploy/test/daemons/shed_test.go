@@ -156,15 +156,6 @@ func TestStreamsStayIfTheirClientsWouldNotice(t *testing.T) {
 			f.watchers(clients, "quiet")
 			must(f.admin.UserChangePassword(f.ctx, f.user, "new"))
 		},
-		"the permission is revoked": func(f *fleet) {
-			f.enableAuth()
-			f.watchers(clients, "quiet")
-			must(f.admin.RoleRevokePermission(f.ctx, f.user, "a", "z"))
-		},
-		"auth is enabled after the watch began": func(f *fleet) {
-			f.watchers(clients, "quiet")
-			f.enableAuth()
-		},
 		"the client would get the event from before its watch": func(f *fleet) {
 			f.put("quiet")
 			time.Sleep(time.Second) // in simulated time; a watcher that precedes the event at its gateway receives it, and may move

@@ -83,27 +83,18 @@ func TestClusterWithARoleOrARestoreIsNotNew(t *testing.T) {
 	}
 }
 
-func TestWatchesMoveOnlyIfTheClientCanCreateAllAgain(t *testing.T) {
+func TestStreamsMoveOnlyIfTheCertificateWorksAgain(t *testing.T) {
 	inShop(t, func(s *shop) {
 		bob := s.certified("bob", tls.RequireAndVerifyClientCert)
-		check := func(name string, want bool, ranges ...string) {
-			got := s.g.MayWatchAgain(bob, func(yield func(key, end []byte) bool) {
-				for _, r := range ranges {
-					key, end, _ := strings.Cut(r, "-")
-					if !yield([]byte(key), []byte(end)) {
-						return
-					}
-				}
-			})
+		check := func(name string, want bool) {
+			got := s.g.MayReopen(bob)
 			if got != want {
 				s.t.Errorf("%s: got %t", name, got)
 			}
 		}
 		check("without --client-cert-auth", false)
 		s.g.CertNames = true
-		check("permitted ranges", true, "b", "r-s")
-		check("a forbidden key", false, "b", "w")
-		check("a forbidden end", false, "r-t")
+		check("a valid certificate", true)
 		s.g.announced.Store(1)
 		check("a stale copy", false)
 		s.g.announced.Store(0)

@@ -2,7 +2,6 @@ package authn
 
 import (
 	"context"
-	"iter"
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
@@ -51,28 +50,14 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth
 	return s.User(c.User)
 }
 
-// MayReopen reports whether the client of a stream could open another one. It uses the copy of users and roles, and does
-// not block.
+// MayReopen reports whether the client of a stream could authenticate for another one. It uses the copy of users and roles,
+// and does not block. The permissions need no check, because a watcher that has lost its permission has ended.
 func (g *Guard) MayReopen(ctx context.Context) bool {
-	return g.MayWatchAgain(ctx, func(func(key, end []byte) bool) {})
-}
-
-// MayWatchAgain is like MayReopen, and also checks that the client could watch the ranges on the new stream.
-func (g *Guard) MayWatchAgain(ctx context.Context, ranges iter.Seq2[[]byte, []byte]) bool {
 	s := g.state.Load()
 	if s == nil || s.Version < g.announced.Load() || certificateExpired(ctx) {
 		return false
 	}
-	if !s.Enabled {
-		return true
-	}
-	next := auth.Caller{User: g.nextUser(ctx, s), Revision: auth.AnyRevision}
-	for key, end := range ranges {
-		if s.Read(next, key, end) != nil {
-			return false
-		}
-	}
-	return next.User != ""
+	return !s.Enabled || g.nextUser(ctx, s) != ""
 }
 
 // nextUser returns the user of the client's next stream, or "" if the client may fail to authenticate.

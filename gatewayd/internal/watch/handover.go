@@ -127,15 +127,9 @@ func (h *Hub) mayRepeat(s *stream) bool {
 	return false
 }
 
-// mayReopen reports whether the client could open another stream and create its watchers there.
+// mayReopen reports whether the client could open another stream.
 func (h *Hub) mayReopen(s *stream) bool {
-	return h.deps.MayReopen == nil || h.deps.MayReopen(s.rpc.Context(), func(yield func(key, end []byte) bool) {
-		for w := range s.active() {
-			if !yield(w.want.span.Wire()) {
-				return
-			}
-		}
-	})
+	return h.deps.MayReopen == nil || h.deps.MayReopen(s.rpc.Context())
 }
 
 // resumesCompacted reports whether a watcher of the stream may resume at a compacted revision.

@@ -3,7 +3,6 @@ package watch
 import (
 	"context"
 	"io"
-	"iter"
 	"log/slog"
 	"math/rand/v2"
 	"sync"
@@ -64,9 +63,8 @@ type Deps struct {
 	Caller func(ctx context.Context) auth.Caller
 	// RulesChanged is signaled after each change of Rules.
 	RulesChanged <-chan struct{}
-	// MayReopen reports whether the client of ctx could open another stream and watch the ranges there. Nil means that it
-	// could. It must not block.
-	MayReopen func(ctx context.Context, ranges iter.Seq2[[]byte, []byte]) bool
+	// MayReopen reports whether the client of ctx could open another stream. Nil means that it could. It must not block.
+	MayReopen func(ctx context.Context) bool
 	// Notes passes the notes of a hand-over between gateways. If it is nil, Shed must not be called.
 	Notes Notes
 }
