@@ -131,6 +131,7 @@ func TestProtectionsReachEachProfile(t *testing.T) {
 		"cert-file": dir + "/server.crt", "key-file": dir + "/server.key", "trusted-ca-file": dir + "/ca.crt", "client-crl-file": dir + "/crl",
 		"client-cert-auth": "true", "client-cert-allowed-cn": "shop", "client-cert-allowed-hostname": "shop.example",
 		"tls-min-version": "TLS1.3", "audit-log-file": "-", "root-password": "hunter2",
+		"cors": "https://app.example", "host-whitelist": "db.example",
 	}
 	for prefix, path := range composeFiles {
 		services := readComposeFile(t, path)

@@ -21,7 +21,10 @@ func TestCheckEnvNamesEachBadVariable(t *testing.T) {
 	if err != nil {
 		t.Fatalf("without variables: %v", err)
 	}
-	free := []string{"QUARTET_BIND", "QUARTET_CHECK_IGNORE", "QUARTET_ENV_FILE", "QUARTET_GATEWAYD_CACHE_PREFIXES"} // any text is valid, or Compose checks it
+	free := []string{ // any text is valid, or Compose checks it
+		"QUARTET_BIND", "QUARTET_CHECK_IGNORE", "QUARTET_ENV_FILE", "QUARTET_GATEWAYD_CACHE_PREFIXES",
+		"QUARTET_GATEWAYD_CORS", "QUARTET_GATEWAYD_HOST_WHITELIST",
+	}
 	for name := range readComposeFile(t, composeFiles[""])["check"].Environment {
 		if !strings.HasPrefix(name, "QUARTET_") || slices.Contains(free, name) {
 			continue

@@ -84,7 +84,7 @@ var guards = []guard{
 	}, allRoutes),
 	added(serverTLS, "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", client{certificate: "none", version: tls.VersionTLS12, suite: suite}.writes, allRoutes),
 	added(mutualTLS, "--audit-log-file=$dir/audit", unaudited, writeRoutes),
-	added("", "--cors=https://app.example", crossOrigin, "JSON"),
+	narrowed("", "cors", "https://app.example", "*", crossOrigin, "JSON"),
 	narrowed("", "host-whitelist", "127.0.0.1", "127.0.0.1,other.example", client{host: "other.example"}.writes, "JSON websocket console"),
 	added("", "--without-json", plaintext.writes, "JSON websocket"),
 	narrowed("", "enable-pprof", "false", "true", profiles, "JSON"),
