@@ -111,7 +111,9 @@ for host in db1 db2 db3; do
     eventually health $address certs/gatewayd
     fails quartet health $address
     needs_certificate $address
-    health $address certs/user-root 2>&1 | grep 'not permitted'
+    health $address certs/server 2>&1 | grep 'not permitted' # has no role
+    openssl s_client -quiet -alpn h2 -CAfile certs/ca.crt -cert certs/user-root.crt -key certs/user-root.key -connect $address </dev/null 2>&1 |
+      grep 'alert bad certificate'
   done
 done
 for gateway in gw1 gw2; do
