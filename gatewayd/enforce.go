@@ -56,8 +56,8 @@ func (g *guardCheck) run(ctx context.Context) (err error) {
 	return err
 }
 
-// explicitGuards names the guards whose absence the operator has chosen. To name an address is no such choice, unless it has a
-// scheme. Nor is it one to require certificates, if the gateway then requires none because it has no TLS.
+// explicitGuards names the guards that the operator has set explicitly. --client-listen counts only if an address has a
+// scheme. --client-cert-auth counts only if it is false, because true has no effect on a port without TLS.
 func (c Config) explicitGuards() []string {
 	flags := slices.DeleteFunc(slices.Clone(c.specified), func(name string) bool { return name == "client-cert-auth" && c.TLS.ClientCertAuth })
 	if slices.ContainsFunc(c.ClientListen, func(addr string) bool { return strings.Contains(addr, "://") }) {

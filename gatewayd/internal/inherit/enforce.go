@@ -30,8 +30,8 @@ var accessGuards = map[string]string{
 // certificateRules have an effect only together with certificateGuard.
 var certificateRules = []string{"trusted-ca-file", "client-crl-file", "client-cert-allowed-cn", "client-cert-allowed-hostname"}
 
-// MemberGuards returns the access guards that are on, for a member's status. Only the origins are inherited, so any other
-// guard is either off at a gateway or set explicitly, and its elements are not needed.
+// MemberGuards returns the access guards that are on, for a member's status. It keeps the elements only of --cors, the one
+// list that a gateway inherits. Any other list is either absent at a gateway or set explicitly, so it is not compared.
 func MemberGuards(registered map[string]string) map[string]string {
 	guards := make(map[string]string)
 	for flag := range accessGuards {
