@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -74,13 +75,23 @@ func newRig(t *testing.T, disk *rowstoretest.Disk, syncBytes int64) *rig {
 	p.Pipeline = New(Config{Consensus: []string{"member"}, SyncEvery: syncEvery, SyncBytes: syncBytes}, Deps{
 		Dialer: fabric, Log: slog.New(slog.DiscardHandler),
 		Clock: clock.Real(), State: state, Machine: machine, Leases: leasefeed.NewFeed(state), Synced: func(engine.Position) {},
-		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n}), Ring: publish.NewRing(1<<20, 1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
+		Hub: outcome.NewHub(0, nil, outcome.Metrics{Bytes: n, Streams: n, Lost: n}), Ring: publish.NewRing(1<<20, 1<<20, &buspb.Batch{At: logid.ID{}.Proto()}),
 		Metrics: Metrics{
-			Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, Ranges: n, Txns: n, Applied: n, Synced: n, Revision: n,
+			Entries: n, Commands: n, Revisions: n, Puts: n, Deletes: n, SlowApplies: n, Ranges: n, Txns: n, Applied: n, Synced: n, Revision: n,
 			ApplySeconds: seconds, CommitSeconds: seconds, SyncSeconds: seconds,
 		},
 	})
 	return p
+}
+
+// Only a slow machine reaches SlowApplies in the other tests, so they would rarely notice a missing metric.
+func TestRigHasEveryMetric(t *testing.T) {
+	metrics := reflect.ValueOf(newRig(t, rowstoretest.Memory(t), math.MaxInt64).Metrics)
+	for field, value := range metrics.Fields() {
+		if value.IsNil() {
+			t.Errorf("%s is nil", field.Name)
+		}
+	}
 }
 
 // applying returns a pipeline that applies what the test delivers, and a function that stops it.
