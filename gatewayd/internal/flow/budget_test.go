@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -79,6 +81,19 @@ func TestOrderOfRefusals(t *testing.T) {
 			try("first keep-alive", &intake{}, keepAlive)
 			if !slices.Equal(admitted, want) {
 				t.Errorf("at %d MiB, the Budget admits %q, want %q", live, admitted, want)
+			}
+		})
+	}
+}
+
+// clientv3 ends its watches and leases unless the refusal of a call that they depend on has the code Unavailable.
+func TestRefusalsThatClientsMustRetry(t *testing.T) {
+	for name, want := range map[string]bool{watch: true, keepAlive: true, pb.Auth_Authenticate_FullMethodName: true, put: false} {
+		inProcess(t, 2*processBytes, func(t *testing.T, p *process) {
+			p.hold(methodOf(name).kind, p.guarantee())
+			err := p.open(t.Context(), &intake{}, name)
+			if err == nil || (status.Code(err) == codes.Unavailable) != want {
+				t.Errorf("%s: got %v, want a refusal with the code Unavailable: %t", name, err, want)
 			}
 		})
 	}
