@@ -10,6 +10,9 @@
 // the soft memory limit of the Go runtime, unless GOMEMLIMIT is set. Only the flag and the cgroup can make
 // a gateway refuse clients; see [Limit].
 //
+// In a cgroup with a limit, a GOMEMLIMIT above both the flag and those three quarters counts as unset. The runtime would
+// otherwise fill the container with garbage, and the kernel would kill the process.
+//
 // If none of the three exists, the daemons size their caches from a default budget, and the process
 // has no soft limit. Memory for connections, watchers and leases grows with their number. A limit that
 // no operator chose would make the garbage collector of a large installation run continuously.
@@ -60,8 +63,14 @@ func (p Policy) Apply(flag int64, log *slog.Logger) int64 {
 }
 
 func (p Policy) apply(flag int64, cgroupLimit func() (uint64, error), log *slog.Logger) int64 {
-	budget, source := resolve(flag, cgroupLimit, log)
-	if budget != 0 && os.Getenv("GOMEMLIMIT") == "" {
+	variable := os.Getenv("GOMEMLIMIT")
+	if safe := limit(0, cgroupLimit); variable != "" && safe != 0 && runtimeLimit() > max(safe, flag) {
+		log.Warn("GOMEMLIMIT is ignored, because it exceeds three quarters of the container's memory limit; the budget becomes the soft limit",
+			"GOMEMLIMIT", variable)
+		variable = ""
+	}
+	budget, source := resolve(flag, variable, cgroupLimit, log)
+	if budget != 0 && variable == "" {
 		debug.SetMemoryLimit(budget)
 	}
 	planned, softLimit := budget, "none"
@@ -90,12 +99,12 @@ func limit(flag int64, cgroupLimit func() (uint64, error)) int64 {
 	return cmp.Or(flag, int64(min(bytes, math.MaxInt64)/4*3))
 }
 
-// resolve returns the budget and the name of its source.
-func resolve(flag int64, cgroupLimit func() (uint64, error), log *slog.Logger) (budget int64, source string) {
+// resolve returns the budget and the name of its source. variable is the value of GOMEMLIMIT, or "" if it does not apply.
+func resolve(flag int64, variable string, cgroupLimit func() (uint64, error), log *slog.Logger) (budget int64, source string) {
 	if flag != 0 {
 		return flag, "--memory-budget"
 	}
-	if limit := runtimeLimit(); limit != 0 && os.Getenv("GOMEMLIMIT") != "" {
+	if limit := runtimeLimit(); limit != 0 && variable != "" {
 		return limit, "GOMEMLIMIT"
 	}
 	_, err := cgroupLimit()

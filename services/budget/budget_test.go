@@ -83,6 +83,30 @@ func TestSourcesOfTheBudget(t *testing.T) {
 			flag: 512 * mib, variable: "600MiB", variableBytes: 600 * mib,
 			budget: 512 * mib, softLimit: 600 * mib, limit: 512 * mib, logged: "soft_limit=600MiB",
 		},
+		"variable at the cgroup's limit": {
+			variable: "256MiB", variableBytes: 256 * mib, cgroup: 256 * mib,
+			budget: 192 * mib, softLimit: 192 * mib, limit: 192 * mib, logged: "source=cgroup soft_limit=192MiB", warns: true,
+		},
+		"variable near the cgroup's limit": {
+			variable: "193MiB", variableBytes: 193 * mib, cgroup: 256 * mib,
+			budget: 192 * mib, softLimit: 192 * mib, limit: 192 * mib, logged: "GOMEMLIMIT=193MiB", warns: true,
+		},
+		"variable at the cgroup's budget": {
+			variable: "192MiB", variableBytes: 192 * mib, cgroup: 256 * mib,
+			budget: 192 * mib, softLimit: 192 * mib, limit: 192 * mib, logged: "source=GOMEMLIMIT",
+		},
+		"flag, and variable at the cgroup's limit": {
+			flag: 128 * mib, variable: "256MiB", variableBytes: 256 * mib, cgroup: 256 * mib,
+			budget: 128 * mib, softLimit: 128 * mib, limit: 128 * mib, logged: "soft_limit=128MiB", warns: true,
+		},
+		"flag, and variable within the cgroup's budget": {
+			flag: 128 * mib, variable: "160MiB", variableBytes: 160 * mib, cgroup: 256 * mib,
+			budget: 128 * mib, softLimit: 160 * mib, limit: 128 * mib, logged: "soft_limit=160MiB",
+		},
+		"flag above the cgroup's budget allows the variable": {
+			flag: 230 * mib, variable: "220MiB", variableBytes: 220 * mib, cgroup: 256 * mib,
+			budget: 230 * mib, softLimit: 220 * mib, limit: 230 * mib, logged: "soft_limit=220MiB",
+		},
 		"variable disables the limit": {variable: "off", cgroup: 256 * mib, budget: 192 * mib, limit: 192 * mib, logged: "soft_limit=none"},
 	} {
 		t.Run(name, func(t *testing.T) {
