@@ -29,6 +29,13 @@ import (
 // initialKeysLogInterval is the pause between two warnings of a load that keeps failing.
 const initialKeysLogInterval = 10 * time.Second
 
+// The file of --initial-keys may have initialFileBytes, or initialFileFactor times the size of a request if that is more. This
+// leaves room for comments, Base64 and UTF-16, and a gateway in a container of 128 MiB can still parse the file.
+const (
+	initialFileBytes  = 14 << 20
+	initialFileFactor = 8
+)
+
 // initialKeys is the content of the file of --initial-keys.
 type initialKeys struct {
 	txn    []byte // the encoded transaction, or nil if there are no keys
@@ -47,7 +54,8 @@ func (c *Config) checkInitialKeys() (err error) {
 	return nil
 }
 
-// readInitialKeys builds a transaction that puts the keys of the file if the cluster has no key.
+// readInitialKeys builds a transaction that puts the keys of the file if the cluster has no key. It refuses a file that
+// is far too large for a transaction without parsing it.
 func (c *Config) readInitialKeys() (keys initialKeys, err error) {
 	if info, err := os.Stat(c.InitialKeys); err == nil && !info.Mode().IsRegular() { // a pipe could be read only once
 		return keys, errors.New("this is not a regular file")
@@ -57,7 +65,16 @@ func (c *Config) readInitialKeys() (keys initialKeys, err error) {
 		return keys, errors.Unwrap(err)
 	}
 	defer f.Close()
-	file, err := keyfile.Read(f)
+	keysMax := kv.OpsInAllMax(c.TxnOpsMax)
+	errTooMany := fmt.Errorf(`the keys must fit into one transaction of %s and %d keys; load the rest with "quartet keys import"`,
+		budget.Format(int64(c.RequestBytesMax)), keysMax)
+	file, err := keyfile.ReadAtMost(f, max(initialFileBytes, initialFileFactor*c.RequestBytesMax))
+	if errors.Is(err, keyfile.ErrTooLarge) {
+		return keys, fmt.Errorf("%w; %w", err, errTooMany)
+	}
+	if len(file.Entries) > keysMax {
+		return keys, errTooMany
+	}
 	keys.leased = file.Leased
 	if err != nil || len(file.Entries) == 0 {
 		return keys, err
@@ -69,9 +86,8 @@ func (c *Config) readInitialKeys() (keys initialKeys, err error) {
 		txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}})
 	}
 	keys.txn, err = proto.Marshal(txn)
-	if keysMax := kv.OpsInAllMax(c.TxnOpsMax); len(txn.Success) > keysMax || len(keys.txn) > c.RequestBytesMax {
-		return keys, fmt.Errorf(`the keys must fit into one transaction of %s and %d keys; load the rest with "quartet keys import"`,
-			budget.Format(int64(c.RequestBytesMax)), keysMax)
+	if len(keys.txn) > c.RequestBytesMax {
+		return keys, errTooMany
 	}
 	return keys, err
 }

@@ -1,8 +1,10 @@
 package gatewayd
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -92,5 +94,44 @@ func TestLeasedInitialKeysAreCounted(t *testing.T) {
 	err = initialLoad{keys: c.initialKeys, log: slog.New(slog.NewTextHandler(&log, nil))}.run(t.Context(), nil)
 	if err != nil || !strings.Contains(log.String(), `left out" keys=1`) {
 		t.Errorf("got %v, and the log %q", err, &log)
+	}
+}
+
+func TestSizeOfTheFileOfInitialKeys(t *testing.T) {
+	const keysMax = 1 << 16
+	numbered := func(format string, count int) string {
+		var text strings.Builder
+		for i := range count {
+			fmt.Fprintf(&text, format, i)
+		}
+		return text.String()
+	}
+	binary := numbered("%d: !!binary |\r\n"+strings.Repeat("    "+strings.Repeat("/", 64)+"\r\n", 1000), 32)
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(binary, ""), "\x00") + "\x00"
+	const etcdctlKey = `{"key":"%012d","create_revision":12345,"mod_revision":12345,"version":1,"value":"dmFsdWU="},`
+	for name, c := range map[string]struct {
+		text         string
+		requestBytes int
+		refusal      string
+	}{
+		"most keys, with comments": {text: numbered("# what the next key is for\n/k/%05d: value\n", keysMax)},
+		"most keys, from etcdctl":  {text: `{"kvs":[` + numbered(etcdctlKey, keysMax-1) + `{"key":"eg=="}]}`},
+		"Base64 in UTF-16":         {text: utf16},
+		"raised request limit":     {text: "a: " + strings.Repeat("v", 15<<20), requestBytes: 16 << 20},
+		"lowered request limit":    {text: numbered("# note %d\n", 1000) + "a: 1", requestBytes: 100},
+		// The first line is invalid, which only the parser would notice.
+		"too many bytes": {text: "@\n" + strings.Repeat("v", 15<<20), refusal: "the limit is 14MiB"},
+		"too many keys":  {text: "@\n" + numbered("%d:\n", 3*keysMax), refusal: "one transaction of 1536KiB"},
+	} {
+		config := DefaultConfig()
+		config.RequestBytesMax = cmp.Or(c.requestBytes, config.RequestBytesMax)
+		config.InitialKeys = filepath.Join(t.TempDir(), "keys")
+		err := os.WriteFile(config.InitialKeys, []byte(c.text), 0o600)
+		if err == nil {
+			err = config.checkInitialKeys()
+		}
+		if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+			t.Errorf("%s: got %v, want %q", name, err, c.refusal)
+		}
 	}
 }

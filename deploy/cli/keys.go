@@ -57,8 +57,9 @@ Keys that have a lease are left out. The first and the last line are comments, b
 		if n.Keys == 0 {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning: there are no keys to export")
 		}
-		if n.Bytes > keyfile.BytesMax {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: an import accepts at most %s; export smaller prefixes, or save a snapshot\n", size(keyfile.BytesMax))
+		if n.Size > keyfile.SizeMax {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: an import accepts at most %d MiB, and this file counts as %.1f MiB; export smaller prefixes, or save a snapshot\n",
+				keyfile.SizeMax>>20, float64(n.Size)/(1<<20))
 		}
 		return nil
 	}

@@ -29,7 +29,7 @@ type etcdctlKey struct {
 
 // parseJSON reads a JSON object one member at a time, because a Go map would hide a repeated key. A number, true,
 // false and null keep their spelling.
-func parseJSON(text []byte) (file File, err error) {
+func parseJSON(text []byte, bytesMax int) (file File, err error) {
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage))); ok {
 		return file, fmt.Errorf("line %d: invalid JSON: %w", 1+bytes.Count(text[:syntax.Offset], []byte("\n")), syntax)
 	}
@@ -42,19 +42,24 @@ func parseJSON(text []byte) (file File, err error) {
 		counted = decoder.InputOffset()
 		var value json.RawMessage
 		_ = decoder.Decode(&value)
-		e := Entry{Key: key.(string), Value: string(value), line: line}
+		e := Entry{Key: key.(string), line: line}
 		switch {
 		case value[0] == '"':
 			_ = json.Unmarshal(value, &e.Value)
 		case e.Key == "header" && bytes.Contains(value, []byte(`"cluster_id"`)), e.Key == "kvs" && value[0] == '[':
-			return parseEtcdctl(text)
+			return parseEtcdctl(text, bytesMax)
 		case value[0] == '{' || value[0] == '[':
 			return file, e.errorf(`has a value that is a nested map or a list; write full keys such as "/app/name", or write the value as a string`)
+		default:
+			e.Value = string(value)
 		}
 		if hasLoneSurrogate(text[start:decoder.InputOffset()], e) {
 			return file, e.errorf(`has an escape sequence that is not a character, such as \udc80; for bytes that are not UTF-8, use YAML and !!binary`)
 		}
 		file.Entries = append(file.Entries, e)
+		if len(text)+keyBytes*len(file.Entries) > bytesMax {
+			return file, tooLarge(bytesMax)
+		}
 	}
 	return file, nil
 }
@@ -67,7 +72,10 @@ func hasLoneSurrogate(member []byte, e Entry) bool {
 
 // parseEtcdctl reads the output of "etcdctl get", without the keys that have a lease. It refuses the output of other
 // commands, and output that lacks keys or values.
-func parseEtcdctl(text []byte) (file File, err error) {
+func parseEtcdctl(text []byte, bytesMax int) (file File, err error) {
+	if len(text)+keyBytes*bytes.Count(text, []byte("{")) > bytesMax { // each key is an object, and Base64 has no braces
+		return file, tooLarge(bytesMax)
+	}
 	var output etcdctlOutput
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.DisallowUnknownFields()

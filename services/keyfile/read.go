@@ -7,6 +7,7 @@ package keyfile
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -20,7 +21,11 @@ import (
 )
 
 const (
-	// BytesMax is the size of the largest file that Read accepts.
+	// SizeMax is the [Size] of the largest file that Read accepts. An import of such a file needs less than 1 GiB.
+	SizeMax = 96 << 20
+	// BytesMax is above the size of every file that Read accepts.
+	//
+	// Deprecated: The limit is SizeMax.
 	BytesMax = 128 << 20
 	// Incomplete is the last line of a failed export. Read refuses a file that has it, and so does any YAML parser.
 	Incomplete = "@ The export has failed, so this file is incomplete."
@@ -45,7 +50,16 @@ type File struct {
 // Read checks and returns a whole file. The file is UTF-8, or UTF-16 with a byte order mark. Errors name lines and keys,
 // but no values, which may be secrets.
 func Read(r io.Reader) (File, error) {
-	text, err := readText(r)
+	file, err := ReadAtMost(r, SizeMax)
+	if errors.Is(err, ErrTooLarge) {
+		err = fmt.Errorf(`%w; split it, or move the data with "quartet snapshot save" and "restore"`, err)
+	}
+	return file, err
+}
+
+// ReadAtMost is like Read with another limit than SizeMax. It returns ErrTooLarge before a larger file can exhaust the memory.
+func ReadAtMost(r io.Reader, bytesMax int) (File, error) {
+	text, err := readText(r, bytesMax)
 	if err != nil {
 		return File{}, err
 	}
@@ -56,7 +70,7 @@ func Read(r io.Reader) (File, error) {
 	case bytes.HasPrefix(start, []byte("[")) && json.Valid(text):
 		return File{}, errJSONList
 	}
-	file, err := parse(text)
+	file, err := parse(text, bytesMax)
 	if err != nil {
 		return File{}, err
 	}
@@ -72,14 +86,15 @@ func Read(r io.Reader) (File, error) {
 	return file, nil
 }
 
-// readText returns the content of a whole text file as UTF-8, with "\n" as its line break.
-func readText(r io.Reader) ([]byte, error) {
-	raw, err := io.ReadAll(io.LimitReader(r, BytesMax+1))
+// readText returns the content of a whole text file as UTF-8, with "\n" as its line break. It reads no further than
+// bytesMax allows.
+func readText(r io.Reader, bytesMax int) ([]byte, error) {
+	raw, err := io.ReadAll(io.LimitReader(r, int64(bytesMax)+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(raw) > BytesMax {
-		return nil, fmt.Errorf(`the file is larger than %d MiB; split it, or move the data with "quartet snapshot save" and "restore"`, BytesMax>>20)
+	if len(raw) > bytesMax {
+		return nil, tooLarge(bytesMax)
 	}
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
 	if err != nil {

@@ -27,7 +27,10 @@ var clearComment = regexp.MustCompile(`^#+[ \t]+\S`)
 var lineBreaks = strings.NewReplacer("\u0085", "\n", "\u2028", "\n", "\u2029", "\n")
 
 // parseYAML reads the nodes of a YAML map. Decoding them into Go values would turn 007 into 7.
-func parseYAML(text []byte) (file File, err error) {
+func parseYAML(text []byte, bytesMax int) (file File, err error) {
+	if Size(text) > bytesMax {
+		return file, tooLarge(bytesMax)
+	}
 	roots, problem := decode(text)
 	if problem != "" {
 		return file, locate(text, problem)

@@ -15,15 +15,16 @@ import (
 // exportChunkBytes is the output that Export collects for one write.
 const exportChunkBytes = 16 << 10
 
-// Exported counts the keys and bytes that Export has written, and the keys with a lease that it has left out.
-type Exported struct{ Keys, Bytes, Leased int64 }
+// Exported counts the keys that Export has written, and the keys with a lease that it has left out. Size is the
+// [keyfile.Size] of the output.
+type Exported struct{ Keys, Size, Leased int64 }
 
 // Export writes the keys of a prefix at one revision to out. An empty prefix selects all keys. The output begins with
 // keyfile.Begin, and ends with keyfile.End only if it has all keys. After a failed read, it ends with a whole line.
 func Export(ctx context.Context, client *clientv3.Client, prefix string, out io.Writer) (n Exported, err error) {
 	buffered := bufio.NewWriterSize(out, exportChunkBytes)
 	write := func(lines []byte) error {
-		n.Bytes += int64(len(lines))
+		n.Size += int64(keyfile.Size(lines))
 		_, err := buffered.Write(lines)
 		return err
 	}

@@ -214,7 +214,7 @@ func TestExportReadsOneRevision(t *testing.T) {
 		text += string(lines)
 		f.put("/a/0019", "later")
 	}))
-	if err != nil || n != (Exported{Keys: 20, Bytes: int64(len(text)), Leased: 1}) || strings.Contains(text, "later") {
+	if err != nil || n != (Exported{Keys: 20, Size: int64(keyfile.Size([]byte(text))), Leased: 1}) || strings.Contains(text, "later") {
 		t.Errorf("got %+v, or a later value: %v", n, err)
 	}
 	file, err := keyfile.Read(strings.NewReader(text))
