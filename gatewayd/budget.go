@@ -2,8 +2,10 @@ package gatewayd
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
+	"github.com/quartet-kv/quartet/services/budget"
 )
 
 // FromBudget is the value of a size in Config that selects a share of the memory budget.
@@ -65,6 +67,17 @@ func (c *Config) shares() shares {
 		s.unsent = c.UnsentBytesMax
 	}
 	return s
+}
+
+// CheckCacheBytes returns an error if a cache would leave the clients no room within memoryLimit, which is 0 without a limit.
+// A gateway refuses clients at seven eighths of the limit, so a cache may take two thirds.
+func CheckCacheBytes(cacheBytes, memoryLimit int64) error {
+	const mib = 1 << 20
+	largest := max(memoryLimit, 2*MemoryBudgetMin) * 2 / 3 / mib * mib
+	if memoryLimit != 0 && cacheBytes > largest {
+		return fmt.Errorf("this cache leaves no memory for clients; use at most %s, or give the process more memory", budget.Format(largest))
+	}
+	return nil
 }
 
 // clientLimits returns the limits beyond which clients are refused or disconnected. They have room for a useful number of

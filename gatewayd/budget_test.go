@@ -1,6 +1,8 @@
 package gatewayd
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
@@ -59,5 +61,28 @@ func TestLargestRequestFitsInEveryLimit(t *testing.T) {
 	limits := cfg.clientLimits()
 	if limits.Share < 4*request || limits.Process < MemoryBudgetMin {
 		t.Errorf("the limits %+v are less than the request takes in JSON", limits)
+	}
+}
+
+func TestCacheMustLeaveRoomForClients(t *testing.T) {
+	const mib = 1 << 20
+	for _, c := range []struct {
+		cache, limit int64
+		refusal      string
+	}{
+		{cache: FromBudget, limit: 1},
+		{cache: 1024 * mib},
+		{cache: 64 * mib, limit: 96 * mib},
+		{cache: 64*mib + 1, limit: 96 * mib, refusal: "at most 64MiB"},
+		{cache: 42 * mib, limit: 32 * mib},
+		{cache: 112 * mib, limit: 32 * mib, refusal: "--cache-bytes=112MiB: this cache leaves no memory for clients; use at most 42MiB"},
+	} {
+		cfg := DefaultConfig()
+		cfg.CacheBytes = c.cache
+		cfg.MemoryLimit = c.limit
+		err := cfg.checkSizes()
+		if (err == nil) != (c.refusal == "") || !strings.Contains(fmt.Sprint(err), c.refusal) {
+			t.Errorf("%+v: got %v", c, err)
+		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/server"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/settings"
 	"github.com/quartet-kv/quartet/services/trust"
 )
@@ -86,6 +87,9 @@ func (c *Config) checkSizes() error {
 		atLeast("watch-ring-bytes", shares.ring, 0),
 		atLeast("unsent-bytes", shares.unsent, 1),
 		atLeast("cache-bytes", shares.cache, 0),
+	}
+	if err := CheckCacheBytes(c.CacheBytes, c.MemoryLimit); err != nil {
+		all = append(all, invalidFlag("cache-bytes", budget.Format(c.CacheBytes), err.Error()))
 	}
 	if c.BcryptCost < bcrypt.MinCost || c.BcryptCost > bcrypt.MaxCost {
 		all = append(all, invalidFlag("bcrypt-cost", c.BcryptCost, fmt.Sprintf("use %d to %d", bcrypt.MinCost, bcrypt.MaxCost)))

@@ -87,6 +87,31 @@ func (m *Memory) Validate() error {
 	return errors.Join(all...)
 }
 
+// CheckCache returns an error if the caches of the gateways in this process would leave their clients no room. It leaves half
+// of Limit to the other daemons.
+func (m *Memory) CheckCache(gateways int) error { return m.checkCache(m.Limit / 2 / int64(gateways)) }
+
+// CheckSeparateCache is CheckCache for gateways that run with DaemonFlags.
+func (m *Memory) CheckSeparateCache(gateways int) error {
+	if m.Limit == 0 {
+		return m.checkCache(budget.Limit(0))
+	}
+	return m.checkCache(m.separateGatewayPart(gateways))
+}
+
+// separateGatewayPart returns the budget of a gateway that has its own process.
+func (m *Memory) separateGatewayPart(gateways int) int64 {
+	return max(m.Budget/4/int64(gateways), gatewayd.MemoryBudgetMin)
+}
+
+func (m *Memory) checkCache(limit int64) error {
+	err := gatewayd.CheckCacheBytes(m.CacheBytes, limit)
+	if err != nil {
+		return fmt.Errorf("--cache-bytes=%s: %w", budget.Format(m.CacheBytes), err)
+	}
+	return nil
+}
+
 // configureStore gives a store its part. The stores of a process get three quarters of the budget.
 func (m *Memory) configureStore(c *stored.Config, members int) {
 	c.MemoryBudget = m.Budget / 4 * 3 / int64(members)
@@ -135,7 +160,7 @@ func (m *Memory) DaemonFlags(members, gateways int) map[string][]string {
 	if m.Budget != 0 {
 		add(daemon.RoleStored, "memory-budget", budget.Format(max(m.Budget/2/int64(members), stored.MemoryBudgetMin)))
 	}
-	gatewayPart := max(m.Budget/4/int64(gateways), gatewayd.MemoryBudgetMin)
+	gatewayPart := m.separateGatewayPart(gateways)
 	if m.Limit != 0 {
 		add(daemon.RoleGatewayd, "memory-budget", budget.Format(gatewayPart))
 	} else if m.Budget != 0 && m.CacheBytes == 0 {

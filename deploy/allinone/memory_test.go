@@ -112,3 +112,17 @@ func TestInvalidOverridesAreReportedTogether(t *testing.T) {
 		}
 	}
 }
+
+func TestOrdinaryCachesAreAccepted(t *testing.T) {
+	for _, m := range []Memory{{Limit: 96 * mib}, {CacheBytes: 4096 * mib}, {Limit: 192 * mib, CacheBytes: 64 * mib}} {
+		err := m.CheckCache(1)
+		if err != nil {
+			t.Errorf("%+v: %v", m, err)
+		}
+	}
+	split := Memory{Budget: 768 * mib, Limit: 768 * mib, CacheBytes: 128 * mib}
+	err := split.CheckSeparateCache(1)
+	if err != nil {
+		t.Errorf("%+v: %v", split, err)
+	}
+}

@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/durable"
 	"github.com/quartet-kv/quartet/services/trust"
 	"github.com/quartet-kv/quartet/stored"
@@ -22,6 +24,9 @@ import (
 
 // rootPasswordBytesMax is the limit of bcrypt.
 const rootPasswordBytesMax = 72
+
+// composeMemoryLimit is the budget of a gateway in docker-compose.yml: three quarters of its mem_limit.
+const composeMemoryLimit = 1536 << 20
 
 // timingFlags are the flags for Raft's timing, which a separate consensusd and a member limit differently.
 const timingFlags = "--election-timeout=$QUARTET_ELECTION_TIMEOUT --heartbeat-interval=$QUARTET_HEARTBEAT_INTERVAL"
@@ -95,7 +100,7 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	if c.user != 0 {
 		err = errors.Join(err, syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
 	}
-	err = errors.Join(err, c.checkNames(), c.checkValues(), c.checkOverrides(), checkGateways(), checkEngines(), checkTLS(),
+	err = errors.Join(err, c.checkNames(), c.checkValues(), c.checkOverrides(), checkGateways(), checkCache(), checkEngines(), checkTLS(),
 		c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
 	if len(os.Getenv("QUARTET_ROOT_PASSWORD")) > rootPasswordBytesMax {
 		err = errors.Join(err, fmt.Errorf("QUARTET_ROOT_PASSWORD: use at most %d bytes", rootPasswordBytesMax))
@@ -146,6 +151,17 @@ func checkGateways() error {
 		return fmt.Errorf("QUARTET_GATEWAYS=%q: must be a number from 1, because only gateways serve clients", value)
 	}
 	return nil
+}
+
+// checkCache refuses a cache with which the gateways would not start.
+func checkCache() error {
+	const name = "QUARTET_GATEWAYD_CACHE_BYTES"
+	bytes, _ := budget.ParseSize(strings.TrimSpace(os.Getenv(name))) // composeChecks reports an invalid size
+	err := gatewayd.CheckCacheBytes(bytes, composeMemoryLimit)
+	if err == nil || isIgnored(name) {
+		return nil
+	}
+	return fmt.Errorf("%s=%s: %w; if you have raised the gateways' mem_limit, add %[1]s to QUARTET_CHECK_IGNORE", name, os.Getenv(name), err)
 }
 
 // checkEngines refuses an engine that this program lacks. It also refuses the memory engine, with which only a new store starts.

@@ -25,6 +25,7 @@ var composeFiles = map[string]string{"": "../../docker-compose.yml", "quartet-":
 type composeService struct {
 	Command, Entrypoint, Volumes []string
 	Environment                  map[string]string
+	MemLimit                     string `yaml:"mem_limit"`
 	statusFile, keysFile         string // replace the paths in the container
 }
 
@@ -245,6 +246,9 @@ func TestCheckEnvFile(t *testing.T) {
 		{env: "QUARTET_GATEWAYD_CLIENT_CRL_FILE=none", refusal: "every client would be rejected"},
 		{env: "QUARTET_TLS_CA=off", refusal: "QUARTET_TLS_CA"},
 		{env: "QUARTET_GATEWAYD_CACHE_BYTES=much", refusal: "QUARTET_GATEWAYD_CACHE_BYTES"},
+		{env: "QUARTET_GATEWAYD_CACHE_BYTES=1GiB"},
+		{env: "QUARTET_GATEWAYD_CACHE_BYTES=1025MiB", refusal: "at most 1GiB"},
+		{env: "QUARTET_GATEWAYD_CACHE_BYTES=4GiB\nQUARTET_CHECK_IGNORE=QUARTET_GATEWAYD_CACHE_BYTES"},
 		{env: "QUARTET_GATEWAYD_MAX_STALENESS=1h\nQUARTET_GATEWAYD_CACHE_BYTES=0", refusal: "QUARTET_GATEWAYD_MAX_STALENESS"},
 		{env: "QUARTET_GATEWAYS=2\nQUARTET_GATEWAYD_MAX_STALENESS=1h\nQUARTET_GATEWAYD_CACHE_BYTES=64MiB\nQUARTET_GATEWAYD_CACHE_PREFIXES=/a/,/b/"},
 		{env: "QUARTET_GATEWAYD_CACHE_PREFIXES=/a/, /b/", warning: "space"},
@@ -274,6 +278,14 @@ func TestCheckEnvFile(t *testing.T) {
 			!strings.Contains(out, test.refusal+test.warning) || strings.Contains(out, "hunter2") {
 			t.Errorf("for %+q, the check printed %s", test, out)
 		}
+	}
+}
+
+func TestCheckKnowsTheMemoryOfTheGateways(t *testing.T) {
+	got := readComposeFile(t, composeFiles[""])["gatewayd"].MemLimit
+	want := fmt.Sprint(composeMemoryLimit/3*4>>30, "g")
+	if got != want {
+		t.Errorf("mem_limit is %q, but the check assumes %q", got, want)
 	}
 }
 

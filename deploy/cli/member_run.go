@@ -117,6 +117,9 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 		return err
 	}
 	own.Memory.Limit = budget.Limit(own.Memory.Budget)
+	if err := own.Memory.CheckCache(1); err != nil {
+		return err
+	}
 	own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
 	stopTracing, err := trace.Start(ctx, c.Trace)
 	if err != nil {

@@ -191,8 +191,13 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 	}
 	defer lock.Close()
 	c.memory.Limit = c.memory.Budget
+	checkCache := c.memory.CheckSeparateCache
 	if !c.split { // a separate gateway reads the container's limit itself
 		c.memory.Limit = budget.Limit(c.memory.Budget)
+		checkCache = c.memory.CheckCache
+	}
+	if err := checkCache(len(addrs)); err != nil {
+		return err
 	}
 	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
 	run, err := c.cluster(dir, addrs, log)
