@@ -23,10 +23,6 @@ import (
 const (
 	// SizeMax is the [Size] of the largest file that Read accepts. An import of such a file needs less than 1 GiB.
 	SizeMax = 96 << 20
-	// BytesMax is above the size of every file that Read accepts.
-	//
-	// Deprecated: The limit is SizeMax.
-	BytesMax = 128 << 20
 	// Incomplete is the last line of a failed export. Read refuses a file that has it, and so does any YAML parser.
 	Incomplete = "@ The export has failed, so this file is incomplete."
 
