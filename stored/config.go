@@ -41,6 +41,9 @@ type Config struct {
 	// MemoryBudget is the memory in bytes that the store plans with; 0 selects a default. It
 	// determines KeyspaceBytes, BatchBytesMax, OutcomeBytesMax and RingBytesMax where those are 0.
 	MemoryBudget int64
+	// MemoryLimit is the memory in bytes that the whole process may need. The store refuses a read that does not fit.
+	// 0 sets no limit.
+	MemoryLimit int64
 	// KeyspaceBytes is the memory for the keys and short values of the current revision. Reads of more keys are
 	// slower. The keys may also borrow a sixth of MemoryBudget, unless KeyspaceBytes is below its default.
 	KeyspaceBytes int64

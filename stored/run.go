@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -44,6 +45,8 @@ import (
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	return daemon.Command("stored", "Run the store daemon (applies the Raft log and serves reads)", &cfg, func(env daemon.Env) (daemon.Service, error) {
+		// A small budget in a large container, as "quartet up --split" sets it, is no reason to refuse a read.
+		cfg.MemoryLimit = max(cfg.MemoryBudget, budget.Limit(0))
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, BusTLS: env.BusTLS, BusCAs: env.BusCAs})
 	})
@@ -189,6 +192,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	}
 	ks.Expect(start.Keys)
 	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start, checkDirectory: s.checkDirectory}
+	in.state.MemoryLimit = cfg.MemoryLimit
 	machine, err := apply.Load(in.state, start)
 	if err != nil {
 		return nil, err

@@ -24,7 +24,7 @@ const memberRingBytes = 512 << 10
 type Memory struct {
 	// Budget is divided among all daemons; 0 selects their defaults. It does not change the Go runtime.
 	Budget int64
-	// Limit is the MemoryLimit of each gateway, and applies to the whole process. With 0, no request is refused for lack of memory.
+	// Limit is the MemoryLimit of each daemon, and applies to the whole process. With 0, no request is refused for lack of memory.
 	Limit int64
 
 	// The other fields set the field of the same name in each daemon's Config. A size of 0 selects a
@@ -115,6 +115,7 @@ func (m *Memory) checkCache(limit int64) error {
 // configureStore gives a store its part. The stores of a process get three quarters of the budget.
 func (m *Memory) configureStore(c *stored.Config, members int) {
 	c.MemoryBudget = m.Budget / 4 * 3 / int64(members)
+	c.MemoryLimit = m.Limit
 	c.EngineProfile = cmp.Or(m.EngineProfile, c.EngineProfile)
 	c.KeyspaceBytes, c.BatchBytesMax = m.KeyspaceBytes, int(m.BatchBytesMax)
 	c.OutcomeBytesMax, c.RingBytesMax = int(m.OutcomeBytesMax), int(m.RingBytesMax)

@@ -61,6 +61,7 @@ func TestSizeFlagsMeanWhatTheDaemonsFlagsMean(t *testing.T) {
 	m.Budget = 512 * mib
 	m.Limit = m.Budget
 	want.gateway.MemoryLimit = m.Limit
+	want.store.MemoryLimit = m.Limit
 	want.store.MemoryBudget, want.gateway.MemoryBudget = 384*mib, 128*mib
 	want.gateway.UnfinishedBytesMax = 256 * mib
 	if got := inOneProcess(m, 1); !reflect.DeepEqual(got, want) {

@@ -246,10 +246,13 @@ func (LeaseChange_Op) EnumDescriptor() ([]byte, []int) {
 }
 
 type OutcomesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	AfterSeq      uint64                 `protobuf:"varint,3,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Session  uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Nonce    []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	AfterSeq uint64                 `protobuf:"varint,3,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
+	// Body_bytes_max, unless it is 0, is the largest body that the caller has memory for. An outcome with a larger body has
+	// the error ErrOutcomeTooLarge instead.
+	BodyBytesMax  uint64 `protobuf:"varint,4,opt,name=body_bytes_max,json=bodyBytesMax,proto3" json:"body_bytes_max,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -301,6 +304,13 @@ func (x *OutcomesRequest) GetNonce() []byte {
 func (x *OutcomesRequest) GetAfterSeq() uint64 {
 	if x != nil {
 		return x.AfterSeq
+	}
+	return 0
+}
+
+func (x *OutcomesRequest) GetBodyBytesMax() uint64 {
+	if x != nil {
+		return x.BodyBytesMax
 	}
 	return 0
 }
@@ -3236,11 +3246,12 @@ var File_storepb_store_proto protoreflect.FileDescriptor
 
 const file_storepb_store_proto_rawDesc = "" +
 	"\n" +
-	"\x13storepb/store.proto\x12\x10quartet.store.v1\x1a\x0fbuspb/bus.proto\x1a\x17gatewaypb/gateway.proto\x1a\x0flogpb/log.proto\"^\n" +
+	"\x13storepb/store.proto\x12\x10quartet.store.v1\x1a\x0fbuspb/bus.proto\x1a\x17gatewaypb/gateway.proto\x1a\x0flogpb/log.proto\"\x84\x01\n" +
 	"\x0fOutcomesRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x1b\n" +
-	"\tafter_seq\x18\x03 \x01(\x04R\bafterSeq\"\xe6\x01\n" +
+	"\tafter_seq\x18\x03 \x01(\x04R\bafterSeq\x12$\n" +
+	"\x0ebody_bytes_max\x18\x04 \x01(\x04R\fbodyBytesMax\"\xe6\x01\n" +
 	"\fOutcomeBatch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\x125\n" +

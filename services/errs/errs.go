@@ -29,9 +29,9 @@ var (
 	// the limit of an entry.
 	ErrPayloadTooLarge = status.Error(codes.InvalidArgument, "quartet: payload too large")
 
-	// ErrAnswerTooLarge is returned by Store.Scan for a read whose answer is beyond what a
-	// store puts together; ErrOutcomeTooLarge is the outcome of such a command.
-	ErrAnswerTooLarge  = status.Error(codes.OutOfRange, "quartet: the answer is too large; read the keys as a range")
+	// ErrAnswerTooLarge refuses a read that exceeds a limit, or the memory of a store or a gateway. ErrOutcomeTooLarge is the
+	// outcome of such a command. Their code is one that clientv3 does not retry.
+	ErrAnswerTooLarge  = status.Error(codes.OutOfRange, "quartet: the answer is too large for the server; read the keys in pages, with a limit")
 	ErrOutcomeTooLarge = status.Error(codes.OutOfRange, "quartet: the request was applied, but its answer is too large; read the keys as a range")
 
 	// ErrStopped is returned by any service that is shutting down.

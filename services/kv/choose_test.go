@@ -186,7 +186,7 @@ func TestCostOfComparisons(t *testing.T) {
 
 func TestReadOnlyTransactionSharesItsWalks(t *testing.T) {
 	src := new(metered).fill("a", 1000, 1)
-	got, err := ReadTxn(src, &pb.TxnRequest{Compare: repeated(1000, pb.Compare_VERSION, "a", "b")}, 0, nil)
+	got, err := ReadTxn(src, &pb.TxnRequest{Compare: repeated(1000, pb.Compare_VERSION, "a", "b")}, Limits{}, nil)
 	if err != nil || !got.Succeeded || src.keys > 15*1000 {
 		t.Errorf("got %v, %v after %d keys", got, err, src.keys)
 	}

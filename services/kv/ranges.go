@@ -1,8 +1,6 @@
 package kv
 
 import (
-	"bytes"
-	"cmp"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -44,8 +42,7 @@ type Ranged struct {
 	KeysOnly, NoLease bool
 	More              bool
 	Count             int64
-	// Large: the items exceed the bytes that were allowed, and are not all
-	// here.
+	// Large is true if the range exceeds its Limits. Items is then incomplete.
 	Large bool
 }
 
@@ -56,9 +53,34 @@ const (
 	fieldCount = 4
 )
 
-// Range evaluates a range on a Source at the requested revision. It collects at most bytesMax bytes of key-values; 0 is
-// no limit. A sorted or filtered range examines all keys first. A keys-only range includes the leases, as in etcd 3.6.
-func Range(src Source, req *etcdserverpb.RangeRequest, bytesMax int) (*Ranged, error) {
+// Limits bound the evaluation of a range. The zero value has no limit.
+type Limits struct {
+	// Bytes limits the encoded key-values, unless it is 0.
+	Bytes int
+	// Take, unless it is nil, reports whether the evaluation may allocate some bytes now, and further ones for the encoding.
+	Take func(now, later int64) bool
+}
+
+// itemBytes is the size of a keyspace.Item without its key and value.
+const itemBytes = 88
+
+// take reports whether the evaluation may allocate some bytes now, and further ones for the encoding.
+func (l Limits) take(now, later int) bool { return l.Take == nil || l.Take(int64(now), int64(later)) }
+
+// add appends an item whose key and value take the given bytes, and sets Large if the limits have no memory for that.
+func (r *Ranged) add(it *keyspace.Item, bytes, encoded int, limits Limits) {
+	if len(r.Items) == cap(r.Items) {
+		bytes += len(r.Items) / 4 * 5 * itemBytes // append copies all items
+	}
+	r.Large = !limits.take(bytes, encoded)
+	if !r.Large {
+		r.Items = append(r.Items, *it)
+	}
+}
+
+// Range evaluates a range on a Source at the requested revision. A sorted or filtered range examines all keys first.
+// A keys-only range includes the leases, as in etcd 3.6.
+func Range(src Source, req *etcdserverpb.RangeRequest, limits Limits) (*Ranged, error) {
 	if err := CheckRange(req); err != nil {
 		return nil, err
 	}
@@ -73,7 +95,7 @@ func Range(src Source, req *etcdserverpb.RangeRequest, bytesMax int) (*Ranged, e
 		r.Count = 1
 		if !req.CountOnly && passes(req, &it) {
 			r.Items = []keyspace.Item{it}
-			r.Large = bytesMax > 0 && r.size(&it) > bytesMax
+			r.Large = (limits.Bytes > 0 && r.size(&it) > limits.Bytes) || !limits.take(len(it.Value), r.size(&it))
 		}
 		return r, nil
 	case req.CountOnly:
@@ -81,9 +103,9 @@ func Range(src Source, req *etcdserverpb.RangeRequest, bytesMax int) (*Ranged, e
 		r.Count = n
 		return r, err
 	case InKeyOrder(req):
-		return r, r.gather(src, lo, hi, int(req.Limit), bytesMax)
+		return r, r.gather(src, lo, hi, int(req.Limit), limits)
 	default:
-		return r, r.sort(src, req, lo, hi, bytesMax)
+		return r, r.sort(src, req, lo, hi, limits)
 	}
 }
 
@@ -118,8 +140,8 @@ func passes(req *etcdserverpb.RangeRequest, it *keyspace.Item) bool {
 		(req.MaxCreateRevision == 0 || it.Create <= req.MaxCreateRevision)
 }
 
-// gather takes the first limit items and counts the rest.
-func (r *Ranged) gather(src Source, lo, hi []byte, limit, bytesMax int) error {
+// gather collects the items in key order, up to limit if that is positive, and counts all keys of the range.
+func (r *Ranged) gather(src Source, lo, hi []byte, limit int, limits Limits) error {
 	size, want := 0, 0
 	if limit > 0 {
 		want = limit + 1
@@ -129,9 +151,10 @@ func (r *Ranged) gather(src Source, lo, hi []byte, limit, bytesMax int) error {
 			r.More = true
 			return false
 		}
-		size += r.size(it)
-		r.Large = bytesMax > 0 && size > bytesMax
-		r.Items = append(r.Items, *it)
+		encoded := r.size(it)
+		size += encoded
+		r.add(it, len(it.Key)+len(it.Value), encoded, limits)
+		r.Large = r.Large || (limits.Bytes > 0 && size > limits.Bytes)
 		return !r.Large
 	})
 	r.Count = int64(len(r.Items))
@@ -139,79 +162,6 @@ func (r *Ranged) gather(src Source, lo, hi []byte, limit, bytesMax int) error {
 		r.Count, err = src.Count(lo, hi)
 	}
 	return err
-}
-
-// sort visits the whole range, and applies the filters, the order and the limit. It then gets the values that Ascend
-// has omitted. Only a sort by key may drop items early, because the order of equal items depends on all others, as in etcd.
-func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte, bytesMax int) error {
-	lastKeys := req.Limit > 0 && req.SortTarget == etcdserverpb.RangeRequest_KEY && req.SortOrder == etcdserverpb.RangeRequest_DESCEND
-	err := src.Ascend(lo, hi, 0, func(it *keyspace.Item) bool {
-		r.Count++
-		if half := len(r.Items) / 2; lastKeys && int64(half) > req.Limit {
-			r.Items = slices.Delete(r.Items, 0, half)
-		}
-		if passes(req, it) {
-			r.Items = append(r.Items, *it)
-		}
-		return true
-	})
-	if err != nil {
-		return err
-	}
-	err = sortItems(src, req, r.Items)
-	if err != nil {
-		return err
-	}
-	if req.Limit > 0 && int64(len(r.Items)) > req.Limit {
-		r.Items, r.More = r.Items[:req.Limit], true
-	}
-	for i, size := 0, 0; i < len(r.Items) && !r.Large && err == nil; i++ {
-		it := &r.Items[i]
-		if it.ValueOmitted && !r.KeysOnly {
-			*it, err = src.Get(it.Key)
-		}
-		size += r.size(it)
-		r.Large = bytesMax > 0 && size > bytesMax
-	}
-	return err
-}
-
-// sortItems brings items from key order into the requested order, unless src reports an error first.
-func sortItems(src Source, req *etcdserverpb.RangeRequest, items []keyspace.Item) (err error) {
-	descending := req.SortOrder == etcdserverpb.RangeRequest_DESCEND
-	if !descending && req.SortTarget == etcdserverpb.RangeRequest_KEY {
-		return nil
-	}
-	compare := comparer(req.SortTarget)
-	ending, canEnd := src.(interface{ Err() error })
-	slices.SortFunc(items, func(a, b keyspace.Item) int {
-		if canEnd && err == nil {
-			err = ending.Err()
-		}
-		switch {
-		case err != nil:
-			return 0 // equal items need one more pass at most
-		case descending:
-			return compare(b, a)
-		}
-		return compare(a, b)
-	})
-	return err
-}
-
-func comparer(target etcdserverpb.RangeRequest_SortTarget) func(a, b keyspace.Item) int {
-	switch target {
-	case etcdserverpb.RangeRequest_VERSION:
-		return func(a, b keyspace.Item) int { return cmp.Compare(a.Version, b.Version) }
-	case etcdserverpb.RangeRequest_CREATE:
-		return func(a, b keyspace.Item) int { return cmp.Compare(a.Create, b.Create) }
-	case etcdserverpb.RangeRequest_MOD:
-		return func(a, b keyspace.Item) int { return cmp.Compare(a.Mod, b.Mod) }
-	case etcdserverpb.RangeRequest_VALUE:
-		return func(a, b keyspace.Item) int { return bytes.Compare(a.Value, b.Value) }
-	default:
-		return func(a, b keyspace.Item) int { return bytes.Compare(a.Key, b.Key) }
-	}
 }
 
 // shown is the item as the answer shows it.

@@ -87,7 +87,7 @@ func TestComparisonsChooseTheBranch(t *testing.T) {
 	for compare, want := range cases {
 		txn := parseText(t, &pb.TxnRequest{}, `compare {key: "x"} compare {`+compare+`} compare {key: "x"}
 			success {request_range {key: "a"}} failure {request_range {key: "x"}}`)
-		result, err := ReadTxn(threeKeys, txn, 1000, func(*pb.RangeRequest) (Source, error) { return threeKeys, nil })
+		result, err := ReadTxn(threeKeys, txn, Limits{Bytes: 1000}, func(*pb.RangeRequest) (Source, error) { return threeKeys, nil })
 		var got pb.TxnResponse
 		err = errors.Join(err, proto.Unmarshal(result.Encode(10), &got))
 		if err != nil || got.Succeeded != want || len(got.Responses) != 1 || (got.Responses[0].GetResponseRange().GetCount() == 1) != want {
@@ -174,7 +174,7 @@ func TestEachOptionOfARange(t *testing.T) {
 	// check describes each item by its key, its value and its lease.
 	check := func(src Source, options, want string) {
 		request := parseText(t, &pb.RangeRequest{}, `key: "a" `+options)
-		r, err := Range(src, request, 0)
+		r, err := Range(src, request, Limits{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -185,8 +185,8 @@ func TestEachOptionOfARange(t *testing.T) {
 			got = append(got, fmt.Sprintf("%s%s/%d", shown.Key, shown.Value, shown.Lease))
 			encoded = r.AppendItem(encoded, &it)
 		}
-		fitting, _ := Range(src, request, len(encoded))
-		large, _ := Range(src, request, len(encoded)-1)
+		fitting, _ := Range(src, request, Limits{Bytes: len(encoded)})
+		large, _ := Range(src, request, Limits{Bytes: len(encoded) - 1})
 		if strings.Join(got, " ") != want || r.Large || fitting.Large || !large.Large {
 			t.Errorf("%s: got %v, want %s; Large is %t, %t and %t", options, got, want, r.Large, fitting.Large, large.Large)
 		}
@@ -216,7 +216,7 @@ func TestLastKeysNeedNoCopyOfTheRange(t *testing.T) {
 		for limit := int64(1); limit <= 4; limit++ {
 			const passingMax = 90
 			request := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, SortOrder: pb.RangeRequest_DESCEND, Limit: limit, MaxModRevision: passingMax}
-			r, err := Range(src, request, 0)
+			r, err := Range(src, request, Limits{})
 			if err != nil || r.Count != keys || r.More != (keys > limit) || int64(len(r.Items)) != min(keys, limit) || cap(r.Items) > 20 {
 				t.Fatalf("the last %d of %d keys: %+v with room for %d, %v", limit, keys, r, cap(r.Items), err)
 			}
@@ -250,7 +250,7 @@ func TestFailedReadIsNoMissingKey(t *testing.T) {
 		`compare {key: "b"}`, `compare {key: "b" range_end: "b"}`, `success {request_range {key: "b"}}`,
 		`success {request_range {key: "b" range_end: "z" limit: 1}}`, `success {request_range {key: "a" range_end: "z" sort_order: DESCEND}}`,
 	} {
-		_, err := ReadTxn(src, parseText(t, &pb.TxnRequest{}, text), 1000, func(*pb.RangeRequest) (Source, error) { return src, nil })
+		_, err := ReadTxn(src, parseText(t, &pb.TxnRequest{}, text), Limits{Bytes: 1000}, func(*pb.RangeRequest) (Source, error) { return src, nil })
 		if !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%s: %v", text, err)
 		}

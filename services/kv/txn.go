@@ -1,6 +1,8 @@
 package kv
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -21,13 +23,13 @@ type TxnResult struct {
 	Succeeded bool
 	// Ranges has a result for each operation of the chosen branch, unless Large is true.
 	Ranges []*Ranged
-	// Large is true if the results exceed the bytes that were allowed.
+	// Large is true if the results exceed their Limits.
 	Large bool
 }
 
 // ReadTxn evaluates a transaction whose operations are all ranges. The comparisons read present. Each range reads the
-// Source that sourceFor returns for it; the argument is nil for any other operation. bytesMax limits all results together.
-func ReadTxn(present Source, req *etcdserverpb.TxnRequest, bytesMax int, sourceFor func(*etcdserverpb.RangeRequest) (Source, error)) (TxnResult, error) {
+// Source that sourceFor returns for it; the argument is nil for any other operation. The limits apply to all results together.
+func ReadTxn(present Source, req *etcdserverpb.TxnRequest, limits Limits, sourceFor func(*etcdserverpb.RangeRequest) (Source, error)) (TxnResult, error) {
 	succeeded, err := Holds(present, req.Compare)
 	if err != nil {
 		return TxnResult{}, err
@@ -41,12 +43,14 @@ func ReadTxn(present Source, req *etcdserverpb.TxnRequest, bytesMax int, sourceF
 		if err != nil {
 			return TxnResult{}, err
 		}
-		ranged, err := Range(src, op.GetRequestRange(), max(bytesMax, 1))
+		ranged, err := Range(src, op.GetRequestRange(), limits)
 		if err != nil || ranged.Large {
 			return TxnResult{Large: err == nil}, err
 		}
 		result.Ranges = append(result.Ranges, ranged)
-		bytesMax -= ranged.Size() + opBytesMax
+		if limits.Bytes > 0 {
+			limits.Bytes = max(limits.Bytes-ranged.Size()-opBytesMax, 1)
+		}
 	}
 	return result, nil
 }
@@ -60,6 +64,14 @@ func (t *TxnResult) Size() int {
 	return size
 }
 
+// Keys returns the number of key-values in all results.
+func (t *TxnResult) Keys() (n int) {
+	for _, ranged := range t.Ranges {
+		n += len(ranged.Items)
+	}
+	return n
+}
+
 // Encode returns the encoded TxnResponse without its header. The headers of its ranges have the given revision.
 func (t *TxnResult) Encode(revision int64) []byte {
 	b := make([]byte, 0, t.Size())
@@ -67,10 +79,16 @@ func (t *TxnResult) Encode(revision int64) []byte {
 		b = AppendInt(b, fieldSucceeded, 1)
 	}
 	for _, ranged := range t.Ranges {
-		response := ranged.AppendBody(AppendHeader(nil, revision))
-		b = protowire.AppendTag(b, fieldResponses, protowire.BytesType)
-		b = protowire.AppendVarint(b, uint64(protowire.SizeTag(fieldOpRange)+protowire.SizeBytes(len(response))))
-		b = AppendMessage(b, fieldOpRange, response)
+		start := len(b)
+		b = ranged.AppendBody(AppendHeader(b, revision))
+		b = Enclose(Enclose(b, start, fieldOpRange), start, fieldResponses)
 	}
 	return b
+}
+
+// Enclose turns the encoded message b[start:] into a field. It works in place, because the message may be large.
+func Enclose(b []byte, start int, field protowire.Number) []byte {
+	var head [16]byte
+	tag := protowire.AppendTag(head[:0], field, protowire.BytesType)
+	return slices.Insert(b, start, protowire.AppendVarint(tag, uint64(len(b)-start))...)
 }

@@ -34,6 +34,9 @@ type Config struct {
 	// sent; beyond them Propose refuses. Defaults 65536 and 128 MiB.
 	QueueCommandsMax int
 	QueueBytesMax    int
+	// OutcomeBytesMax is the largest response that a store may send; 0 leaves the limit to the store. A command with a larger
+	// response is applied, and fails with errs.ErrOutcomeTooLarge.
+	OutcomeBytesMax int64
 
 	// StallAfter is how long commands in flight may lack any outcome before the session reads the next store. The
 	// default is cluster.Patience. If commits take long, the session adds the shortest recent commit time. After

@@ -167,7 +167,7 @@ func (r *reader) onEvicted(id uint64) bool {
 	return true
 }
 
-// read answers commands from one store until that store should be left.
+// read receives the outcomes of commands from one store, until the session must use another store.
 func (r *reader) read(ctx context.Context, member uint64) error {
 	client, err := r.directory.Store(member)
 	if err != nil {
@@ -181,6 +181,7 @@ func (r *reader) read(ctx context.Context, member uint64) error {
 	if who.id == 0 {
 		request = &storepb.OutcomesRequest{Nonce: who.nonce}
 	}
+	request.BodyBytesMax = uint64(r.config.OutcomeBytesMax)
 	f := &follower{session: r.Session, who: who}
 	err = r.readStream(ctx, client, request, member, f)
 	if lost := f.lost.Load(); lost > 0 {

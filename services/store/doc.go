@@ -52,8 +52,8 @@
 // Scan streams a range at one revision, in key order unless the request sets another order. A chunk has at
 // most ChunkBytes, except that a single key may exceed this size. The last chunk contains etcd's fields
 // more and count. The call fails with etcd's errors, and ErrCompacted may occur between two chunks. If the
-// request contains a Read, Scan streams the encoded response of that read in pieces, or fails with
-// ErrAnswerTooLarge.
+// request contains a Read, Scan streams the encoded response of that read in pieces, whose Keys add up to its
+// key-values. Such a read, and a sorted or filtered range, fail with ErrAnswerTooLarge if the store cannot hold them.
 //
 // If ReadResult.Body or ScanChunk.Kvs comes from the ChunkPool, it belongs to the receiver, which may release it. The store
 // must not use such a buffer after Send.

@@ -2,10 +2,12 @@ package store_test
 
 import (
 	"bytes"
+	"errors"
 	"testing"
 	"testing/synctest"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/store"
 )
 
@@ -38,9 +40,26 @@ func TestLargeResultIsJoinedFromRecycledPieces(t *testing.T) {
 			s.server = e.fabric.Server(address(id))
 			storepb.RegisterStoreServer(s.server, recycledPieces{body: want})
 		}
-		got, err := e.reader.Read(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_TXN}, store.Floor{})
+		got, err := e.reader.Read(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE}, store.Floor{})
 		if err != nil || !bytes.Equal(got.Body, want) {
 			t.Errorf("the result differs from that of the store: %v", err)
 		}
 	})
+}
+
+func TestKeysOfALeaseNeedMemory(t *testing.T) {
+	for kind, want := range map[storepb.ReadRequest_Kind]error{storepb.ReadRequest_LEASE: errs.ErrAnswerTooLarge, storepb.ReadRequest_AUTH: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			e := newEchoes(t, store.ReaderConfig{MemoryLimit: 1 << 20}) // the process exceeds that
+			for id, s := range e.stores {
+				s.server.Stop()
+				s.server = e.fabric.Server(address(id))
+				storepb.RegisterStoreServer(s.server, recycledPieces{body: make([]byte, 3*pieceBytes)})
+			}
+			_, err := e.reader.Read(t.Context(), &storepb.ReadRequest{Kind: kind}, store.Floor{})
+			if !errors.Is(err, want) {
+				t.Errorf("%v: got %v, want %v", kind, err, want)
+			}
+		})
+	}
 }

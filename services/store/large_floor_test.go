@@ -41,7 +41,7 @@ func TestScanOfALargeResultKeepsTheFloor(t *testing.T) {
 		}
 		at := logid.ID{Epoch: 1, Index: 40, Term: 5, Leadership: 7}
 		floor := store.FloorAt(at, 9)
-		_, err := e.reader.Read(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_TXN}, floor)
+		_, err := e.reader.Read(t.Context(), &storepb.ReadRequest{Kind: storepb.ReadRequest_LEASE}, floor)
 		if err != nil || floor.Position() != at {
 			t.Fatalf("floor %+v, error %v", floor, err)
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/errs"
@@ -38,6 +39,8 @@ type ReaderConfig struct {
 	SlowAfter time.Duration
 	// BrokenPause is the pause after every store has failed a read. The default is cluster.RetryPause.
 	BrokenPause time.Duration
+	// MemoryLimit is the limit of the process for the budget.Allowance of a lease's keys; 0 sets none.
+	MemoryLimit int64
 }
 
 func (c *ReaderConfig) setDefaults() {
@@ -145,8 +148,8 @@ func (r *Reader) Run(ctx context.Context) error {
 // ctx ends. It does not modify read, and it may be called before Run.
 //
 // A Result with a ReadResult comes with the store's error, as etcd's status. If Large is set, the caller must repeat the
-// range with Scan. Read does that itself for reads of other kinds. Without a ReadResult, the error is that of Scan or of
-// ctx, errs.ErrTooManyRequests or errs.ErrStopped.
+// range or the transaction with Scan. Read does that itself for reads of other kinds. Without a ReadResult, the error is that
+// of Scan or of ctx, errs.ErrAnswerTooLarge, errs.ErrTooManyRequests or errs.ErrStopped.
 func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floor) (Result, error) {
 	var first *question
 	if member := r.directory.Penalties().First(r.directory.View(), cluster.Stored, r.prefer.Load()); member != 0 {
@@ -162,7 +165,7 @@ func (r *Reader) Read(ctx context.Context, read *storepb.ReadRequest, floor Floo
 		}
 		result, err = r.failOver(ctx, first, read, floor)
 	}
-	if result.GetLarge() && read.Kind != storepb.ReadRequest_RANGE {
+	if result.GetLarge() && read.Kind != storepb.ReadRequest_RANGE && read.Kind != storepb.ReadRequest_TXN {
 		return r.readLarge(ctx, read, floor)
 	}
 	if err == nil {
@@ -210,11 +213,21 @@ func (r *Reader) retry(ctx context.Context, err error) (bool, error) {
 	return err == nil, err
 }
 
+// leaseKeyCopies is the further memory, relative to their size, that a lease's keys take while they are joined, decoded and
+// encoded again, possibly as JSON.
+const leaseKeyCopies = 4
+
+// readLarge repeats a read as a scan, and joins the pieces. It refuses the keys of a lease that the process has no memory for.
 func (r *Reader) readLarge(ctx context.Context, read *storepb.ReadRequest, floor Floor) (result Result, err error) {
 	var pieces [][]byte
+	memory := budget.NewAllowance(r.config.MemoryLimit)
 	req := &storepb.ScanRequest{Read: read, MinIndex: uint64(floor.Index), MinTerm: uint64(floor.Term), Epoch: uint64(floor.Epoch), MinRevision: floor.Revision}
 	req.MinLeadership = floor.Leadership
 	err = r.Scan(ctx, req, func(c *storepb.ScanChunk) error {
+		size := int64(len(c.Kvs))
+		if read.Kind == storepb.ReadRequest_LEASE && !memory.Take(size, leaseKeyCopies*size) {
+			return errs.ErrAnswerTooLarge
+		}
 		if pieces = append(pieces, c.Kvs); c.Last {
 			result = Result{ReadResult: &storepb.ReadResult{Revision: c.Revision, Body: slices.Concat(pieces...)}, Term: logid.Term(c.RaftTerm)}
 		}

@@ -78,14 +78,14 @@ func (a *Answer) addRange(read *reading, r *etcdserverpb.RangeRequest, bytesMax 
 	if err != nil {
 		return err
 	}
-	ranged, err := kv.Range(keys, r, bytesMax)
+	ranged, err := kv.Range(keys, r, kv.Limits{Bytes: bytesMax})
 	a.Ranges = append(a.Ranges, ranged)
 	return err
 }
 
 func (a *Answer) addTxn(read *reading, r *etcdserverpb.TxnRequest, bytesMax int) (err error) {
 	read.comparesValues = slices.ContainsFunc(r.Compare, func(c *etcdserverpb.Compare) bool { return c.Target == etcdserverpb.Compare_VALUE })
-	a.TxnResult, err = kv.ReadTxn(snapshot{reading: read}, r, bytesMax, func(r *etcdserverpb.RangeRequest) (kv.Source, error) {
+	a.TxnResult, err = kv.ReadTxn(snapshot{reading: read}, r, kv.Limits{Bytes: bytesMax}, func(r *etcdserverpb.RangeRequest) (kv.Source, error) {
 		if r.Revision < 0 { // a store decides whether that revision is compacted
 			return nil, errUnknown
 		}

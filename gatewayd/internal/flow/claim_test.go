@@ -55,7 +55,7 @@ func (c *caller) respond(bytes int) (send func()) {
 	claim := call.budget.Claim(ctx)
 	limited, cancel := context.WithTimeout(ctx, 2*time.Hour)
 	defer cancel()
-	for !claim.Grow(int64(bytes)) {
+	for claim.Grow(int64(bytes), 0) != nil {
 		err := claim.Wait(limited)
 		if err != nil {
 			c.t.Fatalf("no room for %d bytes: %v", bytes, err)

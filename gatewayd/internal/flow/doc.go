@@ -4,6 +4,7 @@
 //     response has left. The Call covers the request, the watchers of a stream and the messages that the client has not read.
 //     When the measured memory of the process nears its budget, work waits or is refused.
 //   - A handler takes a Claim for each large response, and waits for room. That also applies without a memory budget.
+//     With a budget, the Claim refuses a response for which the process has no memory left (budget.Allowance).
 //   - The Budget always limits the requests that clients have not finished sending (unfinished.go).
 //
 // The Budget ends no healthy stream in favor of a new one.

@@ -23,6 +23,7 @@
 //  2. A linearizable read is served at or above a read index that was requested after the read arrived.
 //  3. The store writes the headers inside a transaction's response. This package writes only the outermost header.
 //  4. While a connection has no room for unread responses (flow.Claim), its reads wait, and its writes that return
-//     values wait before they are proposed. The response to an applied write is never delayed or dropped.
+//     values wait before they are proposed. The response to an applied write is never delayed, and fails only if the
+//     process has no memory for it.
 //  5. While a request waits for its client or for admission (admit.go), it holds no ticket that other connections need.
 package kv

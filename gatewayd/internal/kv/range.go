@@ -5,7 +5,6 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/admission"
@@ -95,8 +94,8 @@ func (s *Server) answerRange(revision int64, term uint64, body []byte) *codec.Re
 	return r
 }
 
-// scan serves a large range from the cache, or joins a store's chunks without copying them. The request timeout does not
-// apply. scan returns errNoRoom as soon as claim cannot grow with the response.
+// scan serves a large range from the cache or from a store. The request timeout does not apply. scan returns the error of
+// claim as soon as that cannot grow with the response.
 func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, claim *flow.Claim, inCache bool) (*codec.Response, error) {
 	ticket, err := s.admit(ctx, s.queues.scans, 1, readDelayMax)
 	if err != nil {
@@ -107,31 +106,39 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 	if inCache {
 		cached, err = s.Cache.Range(ctx, &r.Msg, floor, 0)
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, rpc.ReadError(ctx, err)
-	case cached == nil:
-	case !claim.Grow(int64(cached.Ranges[0].Size())):
-		return nil, errNoRoom
-	default:
-		return s.answerRange(cached.Revision, cached.Term, store.EncodeRange(cached.Ranges[0])), nil
 	}
-	var bytes int64
+	if cached == nil {
+		return s.join(ctx, floor, scanRequest(ctx, r.Raw, floor), claim, s.chargeMiss(&r.Msg))
+	}
+	err = claim.Grow(int64(cached.Size()), int64(cached.Keys()))
+	if err != nil {
+		return nil, err
+	}
+	return s.answerRange(cached.Revision, cached.Term, store.EncodeRange(cached.Ranges[0])), nil
+}
+
+// join makes a response of the chunks of a scan without copying them. It returns the error of claim as soon as that cannot
+// grow with the response.
+func (s *Server) join(ctx context.Context, floor store.Floor, req *storepb.ScanRequest, claim *flow.Claim,
+	charge func(*storepb.ScanChunk),
+) (*codec.Response, error) {
+	var bytes, keys int64
 	parts := make([][]byte, 1, 16) // the first is for the header
-	err = s.scanChunks(ctx, &r.Msg, floor, scanRequest(ctx, r.Raw, floor), func(c *storepb.ScanChunk) error {
+	err := s.scanChunks(ctx, floor, req, charge, func(c *storepb.ScanChunk) error {
 		if len(c.Kvs) > 0 {
 			parts = append(parts, c.Kvs)
-		}
-		if bytes += int64(len(c.Kvs)); !claim.Grow(bytes) {
-			return errNoRoom
 		}
 		if c.Last {
 			parts[0] = s.Edge.AppendHeader(nil, c.Revision, c.RaftTerm)
 			parts = append(parts, appendRangeEnd(nil, c))
 		}
-		return nil
+		bytes += int64(len(c.Kvs))
+		keys += int64(c.Keys)
+		return claim.Grow(bytes, keys)
 	})
-	if errors.Is(err, errNoRoom) {
+	if errors.Is(err, flow.ErrNoRoom) {
 		return nil, err
 	}
 	if err != nil {
@@ -140,9 +147,9 @@ func (s *Server) scan(ctx context.Context, r *rangeRequest, floor store.Floor, c
 	return &codec.Response{Parts: parts, Spent: true}, nil
 }
 
-// scanChunks passes a range from a store to each. floor is the floor of req. The store may take as long as the client
-// waits. The scan times out after a request timeout in which no chunk has arrived and no store could serve it.
-func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, floor store.Floor, req *storepb.ScanRequest,
+// scanChunks passes the chunks of a scan to charge and to each. floor is the floor of req. The store may take as long as the
+// client waits. The scan times out after a request timeout in which no chunk has arrived and no store could serve it.
+func (s *Server) scanChunks(ctx context.Context, floor store.Floor, req *storepb.ScanRequest, charge func(*storepb.ScanChunk),
 	each func(*storepb.ScanChunk) error,
 ) error {
 	var steps atomic.Int64 // odd while each runs
@@ -153,7 +160,6 @@ func (s *Server) scanChunks(ctx context.Context, r *etcdserverpb.RangeRequest, f
 		return seen != last || seen%2 == 1
 	})
 	defer cancel()
-	charge := s.chargeMiss(r)
 	return s.Reader.Scan(ctx, req, func(chunk *storepb.ScanChunk) error {
 		steps.Add(1)
 		defer steps.Add(1)

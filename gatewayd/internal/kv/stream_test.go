@@ -60,7 +60,7 @@ func (s *fixedStore) evaluate(encoded []byte) (*kv.Ranged, error) {
 	if err != nil {
 		return nil, err
 	}
-	return kv.Range(s, &r, 0)
+	return kv.Range(s, &r, kv.Limits{})
 }
 
 func (s *fixedStore) Read(_ context.Context, read *storepb.ReadRequest, _ store.Floor) (store.Result, error) {
@@ -161,7 +161,7 @@ func checkStream(t *testing.T, r *pb.RangeRequest, dropAfter int) {
 		}
 		return s.Cache.Accept(&buspb.Batch{Revision: 6, CompactRevision: 6, Revisions: []*buspb.Revision{{Revision: 6}}})
 	})
-	want, _ := kv.Range(backend, r, 0)
+	want, _ := kv.Range(backend, r, kv.Limits{})
 	if err != nil || string(got) != string(want.AppendBody(nil)) {
 		t.Errorf("%v, dropped after chunk %d: the stream differs from the range: %v", r, dropAfter, err)
 	}

@@ -159,7 +159,7 @@ func drawRange(t *rapid.T, key, end *rapid.Generator[string], present int64) *et
 // check compares an answer with the model's; equal ones of a sort in any order.
 func (w *world) check(t *rapid.T, m *model, r *etcdserverpb.RangeRequest) {
 	snapshot := w.state.At(r.Revision)
-	answer, err := kv.Range(snapshot, r, 0)
+	answer, err := kv.Range(snapshot, r, kv.Limits{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -126,20 +126,13 @@ func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, i
 			return nil, err
 		}
 		if op.kind != 0 {
-			b = enclose(b, start, op.kind)
+			b = kv.Enclose(b, start, op.kind)
 		}
-		if b = enclose(b, start, fieldTxnResponses); len(b) > room {
+		if b = kv.Enclose(b, start, fieldTxnResponses); len(b) > room {
 			return nil, errs.ErrOutcomeTooLarge
 		}
 	}
 	return b, nil
-}
-
-// enclose turns the encoded message b[start:] into a field. It works in place, because the message may be large.
-func enclose(b []byte, start int, field protowire.Number) []byte {
-	var head [16]byte
-	tag := protowire.AppendTag(head[:0], field, protowire.BytesType)
-	return slices.Insert(b, start, protowire.AppendVarint(tag, uint64(len(b)-start))...)
 }
 
 // append appends the response of one operation, and evaluates it first if it is a deferred range. room is the limit on

@@ -65,3 +65,19 @@ func TestGetsReadNoValueThatTheResponseLacks(t *testing.T) {
 		}
 	}
 }
+
+func TestRangeOfAWriteEndsWithoutMemory(t *testing.T) {
+	w := openWorld(t, true, neverSweep)
+	for i := range 3 {
+		w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: numbered("k", i), Value: make([]byte, 100<<10)})
+	}
+	txn := &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{rangeOp(&etcdserverpb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})}}
+	for limit, want := range map[int64]error{1 << 20: errs.ErrOutcomeTooLarge, 1 << 30: nil} {
+		w.state.MemoryLimit = limit
+		outcomes := w.do(logpb.Command_TXN, txn).Outcomes
+		_, err := outcomes[len(outcomes)-1].Outcome.Lazy.Build(t.Context())
+		if !errors.Is(err, want) {
+			t.Errorf("with the limit %d: got %v, want %v", limit, err, want)
+		}
+	}
+}

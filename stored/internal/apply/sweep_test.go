@@ -45,9 +45,9 @@ func (w *world) summarize(t *testing.T, outcomes []outcome.Effect) summary {
 	sum.rows, sum.meta = digest(t, w.rows)
 	stored, _ := load(t, w.rows, false)
 	all := &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
-	got, err := kv.Range(w.state.At(0), all, 0)
+	got, err := kv.Range(w.state.At(0), all, kv.Limits{})
 	must(t, err)
-	want, err := kv.Range(stored.At(0), all, 0)
+	want, err := kv.Range(stored.At(0), all, kv.Limits{})
 	must(t, err)
 	if string(got.AppendBody(nil)) != string(want.AppendBody(nil)) {
 		t.Errorf("the keyspace has %d keys and the rows have %d, or they differ", got.Count, want.Count)

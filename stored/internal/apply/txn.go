@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -292,7 +293,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 		return nil
 	}
 	read := func(base kv.Source) (err error) {
-		p.answer, err = kv.Range(&overlaid{overlay: &t.m.write.overlay, base: base, over: p.over}, req, 0)
+		p.answer, err = kv.Range(&overlaid{overlay: &t.m.write.overlay, base: base, over: p.over}, req, kv.Limits{})
 		return err
 	}
 	var err error
@@ -309,8 +310,9 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	return err
 }
 
-// evaluate reads the range after the commit. index is shared by the operations of one response. ctx does not end a
-// range that has begun, because the client cannot repeat a write to get its response.
+// evaluate reads the range after the commit, within room bytes and the memory of the process. index is shared by the
+// operations of one response. ctx does not end a range that has begun, because the client cannot repeat a write to
+// get its response.
 func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, index *overlay, room int) (*kv.Ranged, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
@@ -319,7 +321,8 @@ func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, index *o
 	if p.req.Revision <= 0 {
 		src = &overlaid{overlay: index, base: src, over: p.over}
 	}
-	r, err := kv.Range(src, p.req, max(room, 1))
+	memory := budget.NewAllowance(state.MemoryLimit)
+	r, err := kv.Range(src, p.req, kv.Limits{Bytes: max(room, 1), Take: memory.Take})
 	if err != nil {
 		return nil, err
 	}

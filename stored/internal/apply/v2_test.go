@@ -98,7 +98,7 @@ func TestOverlappingTransactionsAreTheSameWithSweeps(t *testing.T) {
 			outcomes = append(outcomes, effects.Outcomes...)
 			view := w.machine.View()
 			for revision := max(view.Revision-2, 1); revision <= view.Revision; revision++ {
-				all, err := kv.Range(w.state.At(revision), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}, 0)
+				all, err := kv.Range(w.state.At(revision), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}, kv.Limits{})
 				must(t, err)
 				count, err := w.state.At(revision).Count([]byte("k"), []byte("l"))
 				must(t, err)

@@ -32,7 +32,7 @@ func compareWithRows(s *mvcc.State) error {
 	if err != nil {
 		return err
 	}
-	got, err := kv.Range(s.At(view.Revision), &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}, 0)
+	got, err := kv.Range(s.At(view.Revision), &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}, kv.Limits{})
 	if err != nil {
 		return err
 	}

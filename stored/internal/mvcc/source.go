@@ -48,6 +48,9 @@ const missedBytesMax = 1 << 20
 // keptBytesPerStep is the length of kept keys and values that counts as one more step.
 const keptBytesPerStep = 512
 
+// keptValueBytesMax is the length up to which an item keeps a value that may not be needed. A second read would cost more.
+const keptValueBytesMax = 32
+
 // ErrLongWalk ends a read of a Snapshot that has used up its steps.
 var ErrLongWalk = errors.New("mvcc: too many keys to scan")
 
@@ -167,16 +170,31 @@ func (s *Snapshot) Get(key []byte) (keyspace.Item, error) {
 	}
 	// An absent key without a Mod may have existed at an earlier revision.
 	if !known || revision != s.revision && it.Mod == 0 {
-		return s.storedGet(s.state.Rows.Get, key)
+		it, err = s.storedGet(s.state.Rows.Get, key)
+		return *trim(&it, s.noValues), err
 	}
 	err = s.complete(&it, !s.noValues)
 	return it, err
 }
 
-// complete turns an item of the keyspace into the version at the Snapshot's revision.
+// trim omits the value of an item if unneeded is true, so that a caller who keeps the item does not keep its row. A key shares
+// the memory of that row, and is therefore copied.
+func trim(it *keyspace.Item, unneeded bool) *keyspace.Item {
+	if unneeded && len(it.Value) > keptValueBytesMax {
+		it.Key = bytes.Clone(it.Key)
+		it.OmittedBytes = uint32(len(it.Value))
+		it.ValueOmitted = true
+		it.Value = nil
+	}
+	return it
+}
+
+// complete turns an item of the keyspace into the version at the Snapshot's revision. The item may lack its value
+// unless withValue is true.
 func (s *Snapshot) complete(it *keyspace.Item, withValue bool) (err error) {
 	if it.Mod > s.revision || it.ValueOmitted && withValue && !s.readValue(it) {
 		*it, err = s.storedGet(s.state.Rows.GetReplaced, it.Key)
+		trim(it, !withValue)
 	}
 	return err
 }
@@ -337,11 +355,14 @@ func (s *Snapshot) storedGet(get getter, key []byte) (keyspace.Item, error) {
 	return StoredGet(get, key, s.stamp)
 }
 
+// storedAscend is Ascend for a range that the keyspace lacks.
 func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) error {
 	if err := s.locate(); err != nil {
 		return err
 	}
-	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool { return s.walk(1) && s.keep(it) && each(it) })
+	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool {
+		return s.walk(1) && s.keep(it) && each(trim(it, s.noValues || s.sorting))
+	})
 	return cmp.Or(err, s.Err())
 }
 

@@ -48,6 +48,8 @@ type State struct {
 	Keyspace  *keyspace.Keyspace
 	Rows      *rowstore.Store
 	Retention Retention
+	// MemoryLimit is the limit of the process for the budget.Allowance of a large read, or 0. It is set before the first read.
+	MemoryLimit int64
 	// Grown is true if a put was applied since the store was opened, and since a NOSPACE alarm was last cleared.
 	// It changes before the view does.
 	Grown atomic.Bool

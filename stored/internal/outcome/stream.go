@@ -68,7 +68,7 @@ func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[s
 			}
 		}
 		delayed = batch.DelayMs > 0
-		if err := h.send(g, batch, pending); err != nil {
+		if err := h.send(g, batch, pending, req.BodyBytesMax); err != nil {
 			return err
 		}
 	}
@@ -169,8 +169,9 @@ const (
 	buildMax  = 5 * time.Second
 )
 
-// send sends outcomes in as many batches like head as their bodies take.
-func (h *Hub) send(g grpc.ServerStreamingServer[storepb.OutcomeBatch], head *storepb.OutcomeBatch, outcomes []Outcome) error {
+// send sends outcomes in as many batches like head as their bodies take. It replaces a body above a positive bodyBytesMax
+// by an error.
+func (h *Hub) send(g grpc.ServerStreamingServer[storepb.OutcomeBatch], head *storepb.OutcomeBatch, outcomes []Outcome, bodyBytesMax uint64) error {
 	send := func(built []*storepb.Outcome, slow bool) error {
 		return g.Send(&storepb.OutcomeBatch{
 			Session: head.Session, At: head.At, RaftTerm: head.RaftTerm, Last: head.Last, DelayMs: head.DelayMs, Outcomes: built, Slow: slow,
@@ -179,6 +180,12 @@ func (h *Hub) send(g grpc.ServerStreamingServer[storepb.OutcomeBatch], head *sto
 	announce := func() { _ = send(nil, true) } // the batch itself fails too
 	for {
 		built, bytes := h.build(g.Context(), outcomes, announce)
+		for _, m := range built {
+			if bodyBytesMax > 0 && uint64(len(m.Body)) > bodyBytesMax {
+				m.Body = nil
+				m.Error = errs.Text(errs.ErrOutcomeTooLarge)
+			}
+		}
 		if bytes > slowBytes {
 			announce()
 		}

@@ -56,7 +56,7 @@ func TestResultsBelongToTheirReceiver(t *testing.T) {
 		r := &etcdserverpb.RangeRequest{Key: []byte("n"), RangeEnd: []byte("o"), SortTarget: target}
 		encoded, err := proto.Marshal(r)
 		must(t, err)
-		ranged, err := kv.Range(s.At(0), r, 0)
+		ranged, err := kv.Range(s.At(0), r, kv.Limits{})
 		must(t, err)
 		want := ranged.AppendBody(nil)
 		body := evaluateRequest(t, server, r).Body

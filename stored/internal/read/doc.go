@@ -15,7 +15,8 @@
 //     too many keys, the result says so and the caller repeats the read with Scan. Scan holds one
 //     chunk at a time of a range in key order.
 //  4. At most half of the cores run scans, and a scan releases its slot while it sends a chunk. In
-//     addition, at most wholeMax large reads of other kinds run at a time, and one long small read for each core.
+//     addition, at most wholeMax large reads hold their whole result at a time (whole.go), and one long small read
+//     runs for each core. A read that the process has no memory for fails with errs.ErrAnswerTooLarge.
 //  5. A finished result does not wait for the evaluation of another read on a worker.
 //  6. A read ends with its caller: a scan with its call, and a queued or running small read when a batch cancels it.
 //

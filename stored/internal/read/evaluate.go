@@ -25,11 +25,13 @@ var (
 	errNotInline = errors.New("quartet: the read needs a worker")
 )
 
-// budget limits one read: its duration, the bytes of its result, and the keys that it visits.
+// budget limits one read: its duration, the bytes of its result, its memory, and the keys that it visits.
 type budget struct {
 	ctx         context.Context
 	bytes, keys int
-	inline      bool // the read must not use the row store, or visit more than one key
+	take        func(now, later int64) bool // see kv.Limits
+	returned    int                         // the key-values in the result of a transaction
+	inline      bool                        // the read must not use the row store, or visit more than one key
 }
 
 // snapshot returns the state at a revision, limited by the budget.
@@ -180,7 +182,7 @@ func (s *Server) ranged(req *etcdserverpb.RangeRequest, b *budget, rows []byte) 
 		return nil, view.Revision, err
 	}
 	snapshot := s.snapshot(asked, b).Into(rows)
-	answer, err := kv.Range(snapshot.For(req), req, b.bytes)
+	answer, err := kv.Range(snapshot.For(req), req, kv.Limits{Bytes: b.bytes, Take: b.take})
 	if err == nil {
 		err = s.state.Intact(snapshot.Revision())
 	}
@@ -212,7 +214,7 @@ func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult)
 	present := s.snapshot(0, b)
 	result.Revision = present.Revision()
 	oldest := result.Revision
-	txn, err := kv.ReadTxn(present, &req, b.bytes, func(r *etcdserverpb.RangeRequest) (kv.Source, error) {
+	txn, err := kv.ReadTxn(present, &req, kv.Limits{Bytes: b.bytes, Take: b.take}, func(r *etcdserverpb.RangeRequest) (kv.Source, error) {
 		if r == nil {
 			return nil, errNotARead
 		}
@@ -232,6 +234,7 @@ func (s *Server) evaluateTxn(body []byte, b *budget, result *storepb.ReadResult)
 	}
 	present.Finish()
 	result.Body = txn.Encode(result.Revision)
+	b.returned = txn.Keys()
 	s.metrics.Ranges.Add(float64(len(txn.Ranges)))
 	if len(txn.Ranges) > 1 {
 		s.metrics.Txns.Inc()
@@ -255,8 +258,8 @@ func (s *Server) evaluateAlarms(body []byte, result *storepb.ReadResult) error {
 	return err
 }
 
-// evaluateLease tells what was granted, and the keys. The remaining time is the
-// lessor's to tell: TTL is 0, or -1 when there is no such lease.
+// evaluateLease returns the granted TTL of a lease, and its keys on request. Only the lessor knows the remaining time, so
+// the TTL is 0, or -1 if the lease does not exist.
 func (s *Server) evaluateLease(body []byte, b *budget, result *storepb.ReadResult) error {
 	var req etcdserverpb.LeaseTimeToLiveRequest
 	if err := proto.Unmarshal(body, &req); err != nil {
@@ -274,13 +277,16 @@ func (s *Server) evaluateLease(body []byte, b *budget, result *storepb.ReadResul
 		return nil
 	}
 	out = kv.AppendInt(out, fieldLeaseGranted, l.TTL)
+	fits := true
 	if req.Keys {
 		err = mvcc.StoredAttached(s.state.Rows, req.ID, l, view.Stamp, func(key []byte) bool {
 			out = kv.AppendMessage(out, fieldLeaseKeys, key)
-			return len(out) <= b.bytes
+			// append needs the memory for a larger copy.
+			fits = len(out) <= b.bytes && (b.take == nil || b.take(int64(len(key)), int64(len(key))/2*3))
+			return fits
 		})
 	}
-	if len(out) > b.bytes {
+	if !fits {
 		return errLarge
 	}
 	result.Body = out

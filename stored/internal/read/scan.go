@@ -2,9 +2,6 @@ package read
 
 import (
 	"context"
-	"errors"
-	"math"
-	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -12,8 +9,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/auth"
+	memory "github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/services/store"
@@ -45,36 +42,14 @@ func (s *Server) Scan(req *storepb.ScanRequest, g grpc.ServerStreamingServer[sto
 	if err := c.permitted(); err != nil {
 		return err
 	}
-	if err := s.admit(ctx); err != nil {
-		return err
-	}
-	defer s.leave()
 	s.metrics.Ranges.Inc()
-	return s.asStatus(c.run(&r))
-}
-
-// sendWhole answers a read as if it were small, and sends the body in pieces.
-func (s *Server) sendWhole(r *storepb.ReadRequest, g grpc.ServerStreamingServer[storepb.ScanChunk]) error {
-	select {
-	case s.whole <- struct{}{}:
-		defer func() { <-s.whole }()
-	case <-g.Context().Done():
-		return g.Context().Err()
+	run := func(take func(now, later int64) bool) error { return c.run(&r, take) }
+	// A RangeStream sets ChunkBytes. Its client may stop reading, and must not keep other reads waiting.
+	if kv.InKeyOrder(&r) || req.ChunkBytes > 0 {
+		allowance := memory.NewAllowance(s.state.MemoryLimit)
+		return s.asStatus(run(allowance.Take))
 	}
-	var result storepb.ReadResult
-	err := s.answerRead(r, &budget{ctx: g.Context(), bytes: wholeBytesMax, keys: math.MaxInt}, &result)
-	if errors.Is(err, errLarge) {
-		return errs.ErrAnswerTooLarge
-	}
-	if err != nil {
-		return err
-	}
-	for piece := range slices.Chunk(result.Body, ChunkBytesDefault) {
-		if err := g.Send(&storepb.ScanChunk{Kvs: piece}); err != nil {
-			return err
-		}
-	}
-	return g.Send(&storepb.ScanChunk{Last: true, Revision: result.Revision, RaftTerm: uint64(s.state.View().Term)})
+	return s.asStatus(s.holding(ctx, run))
 }
 
 // admit waits for a turn to scan.
@@ -106,16 +81,22 @@ type chunker struct {
 	any   bool
 }
 
-func (c *chunker) run(r *etcdserverpb.RangeRequest) error {
+// run waits for a turn to scan, and sends the range. take limits the memory of a range that is not in key order.
+func (c *chunker) run(r *etcdserverpb.RangeRequest, take func(now, later int64) bool) error {
+	err := c.server.admit(c.ctx)
+	if err != nil {
+		return err
+	}
+	defer c.server.leave()
 	c.src = c.server.state.At(max(0, r.Revision)).Until(c.ctx).For(r)
 	if r.Revision <= 0 {
 		c.revision = c.src.Revision()
 	}
+	c.shape = kv.Ranged{KeysOnly: r.KeysOnly}
 	lo, hi, single := kv.Bounds(r.Key, r.RangeEnd)
 	if single || r.CountOnly || !kv.InKeyOrder(r) {
-		return c.gathered(r)
+		return c.gathered(r, take)
 	}
-	c.shape = kv.Ranged{KeysOnly: r.KeysOnly}
 	return c.streamed(lo, hi, r.Limit)
 }
 
@@ -130,15 +111,27 @@ func (c *chunker) permitted() error {
 	return permittedRange(now, caller, c.request.Range)
 }
 
-// gathered sends an answer that had to be put together first.
-func (c *chunker) gathered(r *etcdserverpb.RangeRequest) error {
-	answer, err := kv.Range(c.src, r, 0)
+// gathered sends a range whose keys must be selected first. It reads each value only when it sends it, and needs no memory
+// for an encoding of the whole.
+func (c *chunker) gathered(r *etcdserverpb.RangeRequest, take func(now, later int64) bool) error {
+	selection := proto.CloneOf(r)
+	selection.KeysOnly = true
+	answer, err := kv.Range(c.src, selection, kv.Limits{Take: func(now, _ int64) bool { return take(now, 0) }})
 	if err != nil {
 		return err
 	}
-	c.shape = *answer
-	for i := range answer.Items {
-		if err := c.add(&answer.Items[i]); err != nil {
+	if answer.Large {
+		return errLarge
+	}
+	for i, it := range answer.Items {
+		answer.Items[i] = keyspace.Item{} // a gateway in this process needs the memory
+		if it.ValueOmitted && !r.KeysOnly {
+			it, err = c.src.Get(it.Key)
+		}
+		if err == nil {
+			err = c.add(&it)
+		}
+		if err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"runtime"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -27,10 +28,8 @@ const (
 	// shortKeysMax is the number of such keys above which a small read is long. A long read takes milliseconds and
 	// megabytes, so it needs one of the slots in Server.long.
 	shortKeysMax = 4096
-	// wholeBytesMax bounds a large answer that is not a range's, and so is put together in
-	// memory; wholeMax is how many of them are at a time.
+	// wholeBytesMax limits the response to a transaction, and the list of a lease's keys.
 	wholeBytesMax = 256 << 20
-	wholeMax      = 2
 	// resultsBytesMax bounds one message of answers; one answer may exceed it.
 	resultsBytesMax = 1 << 20
 	// waitingMax limits the batches of one stream that wait for a position or for a worker.
@@ -63,7 +62,8 @@ type Server struct {
 	metrics Metrics
 	// scans admits scanning to half of the cores.
 	scans chan struct{}
-	whole chan struct{}
+	// whole admits the reads that hold their whole result; see holding.
+	whole *semaphore.Weighted
 	// long admits one long read for each core.
 	long chan struct{}
 	// workersMax limits the workers of each Read stream.
@@ -79,7 +79,7 @@ func NewServer(state *mvcc.State, budget int64, log *slog.Logger, m Metrics) *Se
 	return &Server{
 		state: state, log: log, metrics: m,
 		scans:      make(chan struct{}, max(1, cores/2)),
-		whole:      make(chan struct{}, wholeMax),
+		whole:      semaphore.NewWeighted(wholeMax),
 		long:       make(chan struct{}, cores),
 		workersMax: int(min(max(budget/workerBudgetBytes, workersMin), workersMax)),
 	}
@@ -97,10 +97,13 @@ func minPosition(r positioned) logid.ID {
 	return logid.ID{Epoch: logid.Epoch(r.GetEpoch()), Index: logid.Index(r.GetMinIndex()), Term: logid.Term(r.GetMinTerm()), Leadership: r.GetMinLeadership()}
 }
 
-// asStatus makes a status of an error of the row store; others are one already.
+// asStatus converts the error of a read to a gRPC status. It reports an unexpected error to the row store.
 func (s *Server) asStatus(err error) error {
 	if err == nil {
 		return nil
+	}
+	if errors.Is(err, errLarge) {
+		return errs.ErrAnswerTooLarge
 	}
 	if errors.Is(err, engine.ErrClosed) {
 		return errs.ErrStopped

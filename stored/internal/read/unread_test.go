@@ -73,7 +73,7 @@ func TestSmallRangesEqualAPlainEvaluation(t *testing.T) {
 		if random.IntN(3) == 0 {
 			r.Revision = first + random.Int64N(3*keys)
 		}
-		want, err := kv.Range(s.At(r.Revision), r, SmallBytesMax)
+		want, err := kv.Range(s.At(r.Revision), r, kv.Limits{Bytes: SmallBytesMax})
 		must(t, err)
 		got := evaluateRequest(t, server, r)
 		large[got.Large]++

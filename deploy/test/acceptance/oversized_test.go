@@ -1,0 +1,100 @@
+package acceptance
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/errs"
+)
+
+// postOf returns the status and the beginning of the response to a JSON request.
+func postOf(ctx context.Context, t *testing.T, url, body string) (int, string) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, 200))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return response.StatusCode, string(text)
+}
+
+func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
+	tier.Slow.Require(t)
+	opts := harness.Options{Members: 1, Env: []string{
+		"QUARTET_MEMBER_MEMORY_BUDGET=128MiB", "QUARTET_GATEWAYD_MEMORY_BUDGET=64MiB",
+	}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
+		ctx := patientContext(t)
+		for i := range 180 {
+			_, err := tg.client.Put(ctx, "k"+strconv.Itoa(i), strings.Repeat("v", 1<<20))
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		list := func(options ...clientv3.OpOption) clientv3.Op {
+			return clientv3.OpGet("k", append(options, clientv3.WithPrefix())...)
+		}
+		txn := func(ops ...clientv3.Op) clientv3.Op { return clientv3.OpTxn(nil, ops, nil) }
+		byValue, newest := clientv3.WithSort(clientv3.SortByValue, clientv3.SortAscend), clientv3.WithSort(clientv3.SortByModRevision, clientv3.SortDescend)
+		for name, c := range map[string]struct {
+			op      clientv3.Op
+			refused bool
+		}{
+			"list":                {list(), true},
+			"sorted list":         {list(newest), true},
+			"names by value":      {list(byValue, clientv3.WithKeysOnly()), tg.Kind() == harness.Compact},
+			"transaction":         {txn(list()), true},
+			"repeated gets":       {txn(slices.Repeat([]clientv3.Op{clientv3.OpGet("k1")}, 128)...), true},
+			"page":                {list(clientv3.WithLimit(25)), false},
+			"names":               {list(newest, clientv3.WithKeysOnly()), false},
+			"first by value":      {list(byValue, clientv3.WithLimit(3)), false},
+			"page in a txn":       {txn(list(clientv3.WithLimit(25))), false},
+			"page in a txn's put": {txn(clientv3.OpPut("other", ""), list(clientv3.WithLimit(10))), false},
+		} {
+			_, err := tg.client.Do(ctx, c.op)
+			refused := status.Code(err) == codes.OutOfRange && strings.Contains(err.Error(), "in pages")
+			if refused != c.refused || (err != nil && !refused) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		_, err := tg.client.Do(ctx, txn(clientv3.OpPut("other", ""), list(clientv3.WithLimit(40))))
+		if !errors.Is(err, errs.ErrOutcomeTooLarge) {
+			t.Errorf("a write with a response above a quarter of the budget: %v", err)
+		}
+		const keys = `"key":"aw==","range_end":"bA=="`
+		for _, c := range []struct {
+			path, body, want string
+			status           int
+		}{
+			{"range", `{` + keys + `,"limit":8}`, "kvs", http.StatusOK},
+			{"range", `{` + keys + `,"limit":60}`, "in pages", http.StatusBadRequest},
+			{"txn", `{"success":[{"request_put":{"key":"eA=="}},{"request_range":{` + keys + `,"limit":47}}]}`, "was applied", http.StatusBadRequest},
+		} {
+			code, text := postOf(ctx, t, "http://"+tg.conn.Target()+"/v3/kv/"+c.path, c.body)
+			if code != c.status || !strings.Contains(text, c.want) {
+				t.Errorf("%s: got %d, %s", c.body, code, text)
+			}
+		}
+	}, harness.Compact, harness.Split)
+}
