@@ -41,18 +41,18 @@ type server struct {
 // splitTarget is all processes of "quartet up --split" in one cgroup.
 var splitTarget = target{"up-split", "up", 512 << 20, 100, false}
 
-// startServer starts a cluster of one member, or of three if the test will stop its quorum.
-func startServer(t *testing.T, binaries *harness.Binaries, tg target, outage, secure bool) *server {
+// startServer starts a cluster of one member, or of three if the row will stop its quorum.
+func startServer(t *testing.T, binaries *harness.Binaries, tg target, row row, secure bool) *server {
 	s := &server{cgroup: newCgroup(t, tg.limit)}
 	program, err := binaries.Of(t.Context(), harness.Compact)
 	check(t, err)
-	s.Cluster, err = harness.Empty(t.Context(), harness.Options{Kind: harness.Compact, Binaries: binaries, Env: []string{"GOMEMLIMIT="}})
+	s.Cluster, err = harness.Empty(t.Context(), harness.Options{Kind: harness.Compact, Binaries: binaries, Env: append([]string{"GOMEMLIMIT="}, strings.Fields(row.env)...)})
 	check(t, err)
 	t.Cleanup(func() { check(t, s.Close()) })
 	// A long election timeout raises the request timeout to 25 s, so that a busy machine causes no timeouts.
 	members := 1
 	electionMillis := 10_000
-	if outage {
+	if row.outage {
 		members = 3
 		electionMillis = 2000
 	}

@@ -5,11 +5,13 @@
 // of 128 MiB. Both take their budget from the cgroup. Each run has its own cluster, and checks the following:
 //
 //   - The server keeps running, and the kernel kills nothing in its cgroup.
-//   - Each call succeeds, keeps waiting or gets "too many requests". A client that does not read may be disconnected.
+//   - Each call succeeds, keeps waiting or gets "too many requests". A client that does not read may be disconnected,
+//     and a response that exceeds the memory may be refused as too large.
 //   - While the cluster has a quorum, other clients can put and get small keys and renew a lease.
 //   - After the load, the server accepts a large put and serves a new watch.
 //
-// TestOrdinaryLoads runs a second table in the same way. There, the server must refuse and disconnect nobody.
+// TestOrdinaryLoads runs a second table in the same way. There, the server must refuse and disconnect nobody. TestLargeLists
+// does the same for lists that take much of the memory, or whose work is much larger than their response.
 //
 // A subtest is named LOAD/TARGET/SHAPE. Without the group long, each load runs on only one target and in one shape.
 // The test needs the permission to create a cgroup. QUARTET_BINARY names a program to use instead of building one.

@@ -164,28 +164,30 @@ func repeated(clients, times, keys int, req request) load {
 
 // fillCaches writes as many keys as a member keeps in order, and reads more values than the caches of a store and a gateway hold.
 func (r *run) fillCaches() {
-	const perTxn = 128
-	fill := func(prefix string, keys, size int) {
-		data := value(size)
-		r.fill(keys/perTxn, perTxn*size, func(i int) request {
-			var req pb.TxnRequest
-			for j := range perTxn {
-				op := &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%035d", prefix, i*perTxn+j), Value: data}
-				req.Success = append(req.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: op}})
-			}
-			return txn.with(&req)
-		})
-	}
 	const values = 32_000
 	if r.target.process != "gatewayd" {
-		fill("ordered", 180_000, 1)
+		r.fillInTxns("ordered", 180_000, 1)
 	}
-	fill("cached", values, 1000)
+	r.fillInTxns("cached", values, 1000)
 	for i := range 2 * values / 100 { // a gateway caches a range when it is read again
 		first := i / 2 * 100
 		page := &pb.RangeRequest{Key: fmt.Appendf(nil, "cached/%035d", first), RangeEnd: fmt.Appendf(nil, "cached/%035d", first+100)}
 		check(r.t, call(r.ctx, r.admin, get.with(page), nil))
 	}
+}
+
+// fillInTxns writes many keys of about 40 bytes, with values of the given size.
+func (r *run) fillInTxns(prefix string, keys, size int) {
+	const perTxn = 128
+	data := value(size)
+	r.fill(keys/perTxn, perTxn*size, func(i int) request {
+		var req pb.TxnRequest
+		for j := range perTxn {
+			op := &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%035d", prefix, i*perTxn+j), Value: data}
+			req.Success = append(req.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: op}})
+		}
+		return txn.with(&req)
+	})
 }
 
 // checkUntouched fails unless the server has refused and disconnected nobody. A client can hide both by trying again.

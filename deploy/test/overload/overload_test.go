@@ -111,7 +111,7 @@ type run struct {
 
 // newRun starts the cluster of a run.
 func newRun(t *testing.T, binaries *harness.Binaries, row row, tg target, sh shape) *run {
-	s := startServer(t, binaries, tg, row.outage, sh.proxy || (sh.json && !sh.many))
+	s := startServer(t, binaries, tg, row, sh.proxy || (sh.json && !sh.many))
 	return &run{t: t, server: s, row: row, target: tg, shape: sh, outcomes: map[string]int{}}
 }
 
@@ -162,7 +162,7 @@ func (r *run) execute() {
 				unfinished.Add(1)
 			}
 			background.Go(func() {
-				r.count(outcome(actions[i](c), c.ctx.Err() != nil, frozen, r.row.outage))
+				r.count(outcome(actions[i](c), c.ctx.Err() != nil, frozen, r.row))
 				running.Add(-1)
 				if c.thaw != nil {
 					unfinished.Add(-1)
@@ -302,22 +302,25 @@ func (r *run) eventually(what string, f func(context.Context) error, transient f
 }
 
 // allowed lists the outcomes that pass.
-var allowed = []string{"ok", "waiting", "refused", "disconnected", "outage"}
+var allowed = []string{"ok", "waiting", "refused", "too large", "disconnected", "outage"}
 
 // addresses matches what would make equal errors of different connections differ.
 var addresses = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 
-func outcome(err error, canceled, frozen, outage bool) string {
+// outcome classifies the end of a call. It returns the text of an error that the row does not allow.
+func outcome(err error, canceled, frozen bool, row row) string {
 	switch {
 	case err == nil:
 		return "ok"
 	case isRefusal(err):
 		return "refused"
+	case row.oversized && (errors.Is(err, errs.ErrAnswerTooLarge) || errors.Is(err, errs.ErrOutcomeTooLarge)):
+		return "too large"
 	case canceled:
 		return "waiting"
 	case frozen && isDisconnect(err):
 		return "disconnected"
-	case outage && isOutage(err):
+	case row.outage && isOutage(err):
 		return "outage"
 	}
 	return "error: " + addresses.ReplaceAllString(err.Error(), "ADDRESS")

@@ -83,6 +83,17 @@ func table() []row {
 			gradual(idleWatchers(20_000, 1), 0), gradual(stalledInHistory(24, 256<<10, 1), 20*time.Second),
 		}},
 		{name: "put-small-gzip", loads: one(finite(60_000, smallGzipPut)), only: "grpc"},
+
+		{name: "list-beyond-the-container", loads: one(reads(3, largeValues(110), get.with(listAll))), oversized: true},
+		{name: "txn-beyond-the-container", loads: one(reads(3, largeValues(90), inTxn(listAll))), oversized: true},
+		{name: "sort-beyond-the-container", loads: one(reads(3, largeValues(110), get.with(namesByValue))), oversized: true},
+		{name: "list-of-a-million", loads: one(reads(3, millionKeys, get.with(listAll))), oversized: true, only: "json"},
+		{name: "sort-of-a-million", loads: one(reads(3, millionKeys, inTxn(newest(0)))), oversized: true},
+		{name: "delete-with-prev-kv", loads: one(reads(3, smallValues(700_000), deleteAll)), oversized: true, only: "json"},
+		{name: "write-with-a-large-response", loads: one(reads(3, func(r *run) { r.fillData(470) }, putAndList)), oversized: true},
+		{name: "gomemlimit", env: "GOMEMLIMIT=256MiB", only: "grpc-streams", loads: []load{
+			gradual(idleWatchers(20_000, 1), 0), gradual(repeated(20, 20, 50, get.with(listAll)), 10*time.Second),
+		}},
 	}
 }
 
@@ -93,6 +104,9 @@ type row struct {
 	only   string // a part of the names of the shapes that the row supports
 	// ordinary is true if the server must refuse and disconnect nobody. Each client then has its own connection, or the proxy's.
 	ordinary bool
+	// oversized is true if the server may refuse a response as too large.
+	oversized bool
+	env       string // a variable for all processes
 }
 
 // load is many concurrent calls of one kind.
