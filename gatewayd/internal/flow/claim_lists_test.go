@@ -81,6 +81,40 @@ func TestListsWaitForEachOtherWhileTheyGrow(t *testing.T) {
 	}
 }
 
+// A list that waits for too little is soon dropped again, and its work is lost.
+func TestDroppedListWaitsForItsLikelySize(t *testing.T) {
+	inProcess(t, 20*mib, func(t *testing.T, p *process) {
+		p.limits.Unsent = 64 * mib
+		holder := p.hold(lists, 100*mib)
+		call, ctx := newCaller(t, p.Budget).begin()
+		claim := p.Claim(ctx)
+		expect := func(when string, reached, want int64) {
+			err := claim.Grow(reached*mib, 0)
+			if !errors.Is(err, ErrNoRoom) || claim.wanted != want*mib {
+				t.Fatalf("%s: got %v, and a wait for %d MiB", when, err, claim.wanted/mib)
+			}
+		}
+		expect("at first", 29, 29)
+		holder.end()
+		if claim.Wait(ctx) != nil {
+			t.Fatal("the list has no room")
+		}
+		holder = p.hold(lists, 100*mib)
+		expect("after a wait", 30, 30*retryFactor)
+		holder.end()
+		call.end()
+
+		newCaller(t, p.Budget).respond(40 * mib)()
+		holder = p.hold(lists, 100*mib)
+		call, ctx = newCaller(t, p.Budget).begin()
+		claim = p.Claim(ctx)
+		expect("after another list", 29, 40)
+		holder.end()
+		call.end()
+		time.Sleep(time.Minute) // the ticks end
+	})
+}
+
 func TestResponseNeedsMemoryForAllItsCopies(t *testing.T) {
 	for name, c := range map[string]struct {
 		json        bool
