@@ -30,6 +30,9 @@ func tooLarge(bytesMax int) error {
 // on, every character that may begin an item counts as a key too.
 func Size(text []byte) int {
 	size := len(text)
+	for _, lineBreak := range []string{"\u0085", "\u2028", "\u2029"} { // YAML knows more line breaks than bytes.Lines
+		size += keyBytes * bytes.Count(text, []byte(lineBreak))
+	}
 	var nested bool
 	blockIndent := len(text) // a line that is indented further belongs to a block value
 	for line := range bytes.Lines(text) {
@@ -52,7 +55,8 @@ func Size(text []byte) int {
 		if beginsWithAny(value, "|>") {
 			blockIndent = indent
 		}
-		nested = nested || beginsWithAny(content, "[{") || beginsWithAny(value, "[{") || bytes.HasPrefix(content, []byte("- "))
+		nested = nested || beginsWithAny(content, "[{") || beginsWithAny(value, "[{&") ||
+			(beginsWithAny(value, "!") && bytes.ContainsAny(value, "[{")) || bytes.HasPrefix(content, []byte("- "))
 		if nested {
 			for _, mark := range []string{",", "[", "{", "- "} {
 				size += keyBytes * bytes.Count(content, []byte(mark))
