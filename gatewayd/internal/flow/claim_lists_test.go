@@ -67,7 +67,7 @@ func TestListsWaitForEachOtherWhileTheyGrow(t *testing.T) {
 	for _, json := range []bool{false, true} {
 		inProcess(t, 20*mib, func(t *testing.T, p *process) {
 			p.limits.Unsent = processBytes
-			size, want := int64(100), int64(processBytes/2/mib)
+			size, want := int64(100), int64(processBytes/32*waitLevel/mib)
 			if json {
 				size /= copiesOnTheWay
 				want /= copiesOnTheWay
@@ -81,36 +81,35 @@ func TestListsWaitForEachOtherWhileTheyGrow(t *testing.T) {
 	}
 }
 
-// A list that waits for too little is soon dropped again, and its work is lost.
-func TestDroppedListWaitsForItsLikelySize(t *testing.T) {
+func TestListsBeyondTheirShareTakeTurns(t *testing.T) {
 	inProcess(t, 20*mib, func(t *testing.T, p *process) {
-		p.limits.Unsent = 64 * mib
-		holder := p.hold(lists, 100*mib)
-		call, ctx := newCaller(t, p.Budget).begin()
-		claim := p.Claim(ctx)
-		expect := func(when string, reached, want int64) {
-			err := claim.Grow(reached*mib, 0)
-			if !errors.Is(err, ErrNoRoom) || claim.wanted != want*mib {
-				t.Fatalf("%s: got %v, and a wait for %d MiB", when, err, claim.wanted/mib)
-			}
-		}
-		expect("at first", 29, 29)
-		holder.end()
-		if claim.Wait(ctx) != nil {
-			t.Fatal("the list has no room")
-		}
-		holder = p.hold(lists, 100*mib)
-		expect("after a wait", 30, 30*retryFactor)
-		holder.end()
-		call.end()
-
 		newCaller(t, p.Budget).respond(40 * mib)()
-		holder = p.hold(lists, 100*mib)
-		call, ctx = newCaller(t, p.Budget).begin()
-		claim = p.Claim(ctx)
-		expect("after another list", 29, 40)
+		p.limits.Unsent = 64 * mib
+		holder := p.hold(lists, 120*mib)
+		start := func() (*Call, *Claim) {
+			call, ctx := newCaller(t, p.Budget).begin()
+			return call, p.Claim(ctx)
+		}
+		large, first := start()
+		other, second := start()
+		if first.Grow(20*mib, 0) != nil || first.Grow(70*mib, 0) != nil {
+			t.Error("the first list does not get the overdraft")
+		}
+		// A list that waits for too little is soon dropped again, and its work is lost.
+		if !errors.Is(second.Grow(3*mib, 0), ErrNoRoom) || second.wanted != 40*mib {
+			t.Errorf("the second list does not wait for the size of the last one, but for %d MiB", second.wanted/mib)
+		}
+		if !errors.Is(first.Grow(80*mib, 0), ErrNoRoom) {
+			t.Error("the overdraft has no limit")
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if second.Wait(ctx) != nil {
+			t.Error("a dropped list keeps the overdraft")
+		}
 		holder.end()
-		call.end()
+		large.end()
+		other.end()
 		time.Sleep(time.Minute) // the ticks end
 	})
 }
