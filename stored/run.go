@@ -45,8 +45,7 @@ import (
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	return daemon.Command("stored", "Run the store daemon (applies the Raft log and serves reads)", &cfg, func(env daemon.Env) (daemon.Service, error) {
-		// A small budget in a large container, as "quartet up --split" sets it, is no reason to refuse a read.
-		cfg.MemoryLimit = max(cfg.MemoryBudget, budget.Limit(0))
+		cfg.MemoryLimit = budget.Limit(cfg.MemoryBudget)
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, BusTLS: env.BusTLS, BusCAs: env.BusCAs})
 	})

@@ -57,6 +57,8 @@ const (
 	Command_TOKEN_KEY_REPLACE Command_Kind = 19
 	// A TXN that does nothing unless the cluster is at revision 1, and so has never had a key. Its batch needs protocol 6.
 	Command_INITIAL_TXN Command_Kind = 20
+	// A TXN_V2 that is refused if its puts with ignore_value would copy more than 32 MiB of values. Its batch needs protocol 6.
+	Command_TXN_V3 Command_Kind = 21
 )
 
 // Enum value maps for Command_Kind.
@@ -83,6 +85,7 @@ var (
 		18: "TOKEN_KEY",
 		19: "TOKEN_KEY_REPLACE",
 		20: "INITIAL_TXN",
+		21: "TXN_V3",
 	}
 	Command_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":  0,
@@ -106,6 +109,7 @@ var (
 		"TOKEN_KEY":         18,
 		"TOKEN_KEY_REPLACE": 19,
 		"INITIAL_TXN":       20,
+		"TXN_V3":            21,
 	}
 )
 
@@ -1281,13 +1285,13 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x05needs\x18\x05 \x01(\rR\x05needs\x12\x1e\n" +
 	"\n" +
 	"leadership\x18\x06 \x01(\x06R\n" +
-	"leadership\"\xfd\x03\n" +
+	"leadership\"\x89\x04\n" +
 	"\aCommand\x120\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1c.quartet.log.v1.Command.KindR\x04kind\x12\x12\n" +
 	"\x04body\x18\x02 \x01(\fR\x04body\x12\x12\n" +
 	"\x04user\x18\x03 \x01(\tR\x04user\x12#\n" +
 	"\rauth_revision\x18\x04 \x01(\x04R\fauthRevision\x12\x14\n" +
-	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xdc\x02\n" +
+	"\x05trace\x18\x05 \x01(\fR\x05trace\"\xe8\x02\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fSESSION_OPEN\x10\x01\x12\x11\n" +
@@ -1311,7 +1315,9 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x0fLEASE_EXPIRE_V2\x10\x11\x12\r\n" +
 	"\tTOKEN_KEY\x10\x12\x12\x15\n" +
 	"\x11TOKEN_KEY_REPLACE\x10\x13\x12\x0f\n" +
-	"\vINITIAL_TXN\x10\x14\">\n" +
+	"\vINITIAL_TXN\x10\x14\x12\n" +
+	"\n" +
+	"\x06TXN_V3\x10\x15\">\n" +
 	"\n" +
 	"AuthChange\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\x12\x16\n" +

@@ -20,13 +20,13 @@ type Allowance struct {
 	limit  int64
 	credit int64 // what the task may take before the next measurement
 	later  int64 // what the task has announced and not allocated
-	// Room returns the memory that is left. It may work harder if that is less than wanted.
-	Room func(wanted int64) int64
+	// Room, unless it is nil, replaces the measurement of the memory that is left.
+	Room func() int64
 }
 
 // NewAllowance returns the Allowance of a task, given a result of [Limit].
 func NewAllowance(limit int64) Allowance {
-	return Allowance{limit: limit, credit: limit / unmeasuredShare, Room: func(wanted int64) int64 { return room(limit, wanted) }}
+	return Allowance{limit: limit, credit: limit / unmeasuredShare}
 }
 
 // Take reports whether the task may allocate some bytes now, and further ones when it is complete.
@@ -37,34 +37,37 @@ func (a *Allowance) Take(now, later int64) bool {
 		return true
 	}
 	wanted := now + a.later
-	left := a.Room(wanted) - wanted
+	left := a.room(wanted) - wanted
 	a.credit = left / 2
 	return left >= 0
 }
 
 // room returns the memory that the process may still take. Garbage must not decide against a task, so room releases all of it
 // before it reports less than wanted.
-func room(limit, wanted int64) int64 {
-	left := measureRoom(limit)
+func (a *Allowance) room(wanted int64) int64 {
+	if a.Room != nil {
+		return a.Room()
+	}
+	left := measureRoom(a.limit)
 	if left >= wanted {
 		return left
 	}
 	runtime.GC() // a sync.Pool keeps its buffers for one more collection
 	debug.FreeOSMemory()
-	return measureRoom(limit)
+	return measureRoom(a.limit)
 }
 
-// measureRoom returns the memory that is left below five quarters of the limit, and below fifteen sixteenths of the container's
-// limit. By default, these two are equal.
+// measureRoom returns the memory that is left below 15/16 of the container's limit. A container decides even if the limit is
+// smaller, as it is for the processes that share one. Without a container, the process may grow to 1.25 times the limit, which
+// is the same for a default budget.
 func measureRoom(limit int64) int64 {
+	container, err := memlimit.FromCgroup()
+	if err == nil {
+		return int64(container/16*15) - containerMemory()
+	}
 	values := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(values)
-	left := limit/4*5 - int64(values[0].Value.Uint64()-values[1].Value.Uint64())
-	container, err := memlimit.FromCgroup()
-	if err != nil {
-		return left
-	}
-	return min(left, int64(container/16*15)-containerMemory())
+	return limit/4*5 - int64(values[0].Value.Uint64()-values[1].Value.Uint64())
 }
 
 // containerMemory returns the anonymous memory of all processes in this cgroup. It omits those that it cannot inspect.

@@ -11,7 +11,7 @@ import (
 // takes the given bytes, and announces later ones.
 func grow(room, actual, later int64) (pieces, measurements int) {
 	a := NewAllowance(64 << 20)
-	a.Room = func(int64) int64 {
+	a.Room = func() int64 {
 		measurements++
 		return room
 	}
@@ -49,14 +49,18 @@ func TestAllowanceWithoutALimitRefusesNothing(t *testing.T) {
 
 func TestRoomCountsLiveMemoryButNoGarbage(t *testing.T) {
 	const limit, block = 256 << 20, 200 << 20
+	if Limit(0) != 0 {
+		t.Skip("the limit of this container decides")
+	}
+	allowance := NewAllowance(limit)
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	live := new(make([]byte, block))
-	if left := room(limit, block); left >= block {
+	if left := allowance.room(block); left >= block {
 		t.Errorf("%d bytes are left beside live memory", left)
 	}
 	var pool sync.Pool
 	pool.Put(live)
-	if left := room(limit, block); left < block {
+	if left := allowance.room(block); left < block {
 		t.Errorf("%d bytes are left beside a pooled buffer", left)
 	}
 	runtime.KeepAlive(&pool)

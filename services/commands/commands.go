@@ -32,6 +32,7 @@ var table = [...]row{
 	logpb.Command_DELETE_RANGE:    {protocol: 1, describe: decoded(describeDelete)},
 	logpb.Command_TXN:             {protocol: 1, describe: decoded(describeTxn), addsData: mayPut, delayed: true},
 	logpb.Command_TXN_V2:          {protocol: version.CommandsV2, describe: decoded(describeTxn), addsData: mayPut, delayed: true},
+	logpb.Command_TXN_V3:          {protocol: version.TxnV3, describe: decoded(describeTxn), addsData: mayPut, delayed: true},
 	logpb.Command_INITIAL_TXN:     {protocol: version.InitialTxn, describe: decoded(describeTxn), addsData: mayPut},
 	logpb.Command_COMPACTOR_TXN:   {protocol: version.CompactorTxn, describe: decoded(describeTxn)},
 	logpb.Command_LEASE_GRANT:     {protocol: 1, describe: decoded(describeGrant), addsData: always},

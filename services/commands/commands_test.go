@@ -45,13 +45,13 @@ func TestQuotaLimitsOnlyCommandsThatAddData(t *testing.T) {
 		t.Fatal(err)
 	}
 	for body, wantLimited := range map[string][]string{
-		string(txnWithPut): {"PUT", "LEASE_GRANT", "TXN", "TXN_V2", "INITIAL_TXN"},
+		string(txnWithPut): {"PUT", "LEASE_GRANT", "TXN", "TXN_V2", "TXN_V3", "INITIAL_TXN"},
 		"":                 {"PUT", "LEASE_GRANT"},
 		"\xff":             {"PUT", "LEASE_GRANT"},
 	} {
 		for number, name := range logpb.Command_Kind_name {
 			delayed, limited := Quota(logpb.Command_Kind(number), []byte(body))
-			if delayed != slices.Contains([]string{"PUT", "TXN", "TXN_V2"}, name) || limited != slices.Contains(wantLimited, name) {
+			if delayed != slices.Contains([]string{"PUT", "TXN", "TXN_V2", "TXN_V3"}, name) || limited != slices.Contains(wantLimited, name) {
 				t.Errorf("%s with the body %q: delayed %t, limited %t", name, body, delayed, limited)
 			}
 		}

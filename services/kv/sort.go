@@ -47,6 +47,9 @@ func (r *Ranged) sort(src Source, req *etcdserverpb.RangeRequest, lo, hi []byte,
 		return err
 	}
 	r.truncate(req.Limit)
+	if r.More {
+		r.Items = slices.Clone(r.Items) // a transaction keeps the results of all its ranges
+	}
 	return r.completeValues(src, limits)
 }
 

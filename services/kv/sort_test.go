@@ -39,12 +39,16 @@ func TestLargeSortWithALimitHoldsFewItems(t *testing.T) {
 			compare := comparer(target)
 			slices.SortFunc(want, func(a, b keyspace.Item) int { return cmp.Or(sign*compare(a, b), bytes.Compare(a.Key, b.Key)) })
 			for _, r.Limit = range []int64{1, 1000} {
-				got, err := Range(src, r, Limits{})
+				var largest int64
+				got, err := Range(src, r, Limits{Take: func(now, _ int64) bool {
+					largest = max(largest, now)
+					return true
+				}})
 				if err != nil || !sameKeys(got.Items, want[:r.Limit]) || !got.More || got.Count != int64(len(src)) {
 					t.Fatalf("%v: wrong result, error %v", r, err)
 				}
-				if held := cap(got.Items) * itemBytes; held > wholeSortBytesMax/4*5 {
-					t.Errorf("%v: the items took %d bytes", r, held)
+				if largest > wholeSortBytesMax/4*5 || int64(cap(got.Items)) > 2*r.Limit {
+					t.Errorf("%v: the items took %d bytes, and the result has room for %d", r, largest, cap(got.Items))
 				}
 			}
 		}

@@ -18,6 +18,10 @@ const (
 // opBytesMax is what a transaction's response adds to the body of each range.
 const opBytesMax = 32
 
+// CopiedBytesMax limits the values that the puts with ignore_value of one TXN_V3 write again. Every store holds them in memory,
+// although the request lacks them. The limit is that of the largest request, and must never change.
+const CopiedBytesMax = 32 << 20
+
 // TxnResult is the result of a read-only transaction.
 type TxnResult struct {
 	Succeeded bool

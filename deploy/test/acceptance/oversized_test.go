@@ -13,12 +13,17 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/errs"
 )
+
+// smallKeys is a number of keys whose list is small in gRPC, and too large in JSON.
+const smallKeys = 550_000
 
 // postOf returns the status and the beginning of the response to a JSON request.
 func postOf(ctx context.Context, t *testing.T, url, body string) (int, string) {
@@ -41,8 +46,11 @@ func postOf(ctx context.Context, t *testing.T, url, body string) (int, string) {
 
 func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 	tier.Slow.Require(t)
+	if budget.Limit(0) != 0 {
+		t.Skip("the limit of this container decides")
+	}
 	opts := harness.Options{Members: 1, Env: []string{
-		"QUARTET_MEMBER_MEMORY_BUDGET=128MiB", "QUARTET_GATEWAYD_MEMORY_BUDGET=64MiB",
+		"QUARTET_MEMBER_MEMORY_BUDGET=128MiB", "QUARTET_STORED_MEMORY_BUDGET=128MiB", "QUARTET_GATEWAYD_MEMORY_BUDGET=64MiB",
 	}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -63,7 +71,7 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 		}{
 			"list":                {list(), true},
 			"sorted list":         {list(newest), true},
-			"names by value":      {list(byValue, clientv3.WithKeysOnly()), tg.Kind() == harness.Compact},
+			"names by value":      {list(byValue, clientv3.WithKeysOnly()), true},
 			"transaction":         {txn(list()), true},
 			"repeated gets":       {txn(slices.Repeat([]clientv3.Op{clientv3.OpGet("k1")}, 128)...), true},
 			"page":                {list(clientv3.WithLimit(25)), false},
@@ -82,6 +90,16 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 		if !errors.Is(err, errs.ErrOutcomeTooLarge) {
 			t.Errorf("a write with a response above a quarter of the budget: %v", err)
 		}
+		for i := range smallKeys / 125 {
+			var puts []clientv3.Op
+			for j := range 125 {
+				puts = append(puts, clientv3.OpPut("s"+strconv.Itoa(i*125+j), ""))
+			}
+			_, err = tg.client.Do(ctx, txn(puts...))
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
 		const keys = `"key":"aw==","range_end":"bA=="`
 		for _, c := range []struct {
 			path, body, want string
@@ -89,11 +107,33 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 		}{
 			{"range", `{` + keys + `,"limit":8}`, "kvs", http.StatusOK},
 			{"range", `{` + keys + `,"limit":60}`, "in pages", http.StatusBadRequest},
-			{"txn", `{"success":[{"request_put":{"key":"eA=="}},{"request_range":{` + keys + `,"limit":47}}]}`, "was applied", http.StatusBadRequest},
+			{"deleterange", `{"key":"cw==","range_end":"dA==","prev_kv":true}`, "was applied", http.StatusBadRequest},
 		} {
 			code, text := postOf(ctx, t, "http://"+tg.conn.Target()+"/v3/kv/"+c.path, c.body)
 			if code != c.status || !strings.Contains(text, c.want) {
 				t.Errorf("%s: got %d, %s", c.body, code, text)
+			}
+		}
+	}, harness.Compact, harness.Split)
+}
+
+// A store cannot refuse a write for lack of memory. It would fail at each start, and so would all other stores.
+func TestTransactionCopiesALimitedSizeOfValues(t *testing.T) {
+	tier.Slow.Require(t)
+	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
+		ctx := patientContext(t)
+		var copies []clientv3.Op
+		for i := range 33 {
+			_, err := tg.client.Put(ctx, strconv.Itoa(i), strings.Repeat("v", 1<<20))
+			if err != nil {
+				t.Fatal(err)
+			}
+			copies = append(copies, clientv3.OpPut(strconv.Itoa(i), "", clientv3.WithIgnoreValue()))
+		}
+		for n, want := range map[int]error{32: nil, 33: rpctypes.ErrRequestTooLarge} {
+			_, err := tg.client.Txn(ctx).Then(clientv3.OpTxn(nil, copies[:n], nil)).Commit()
+			if !errors.Is(err, want) {
+				t.Errorf("%d copies: got %v, want %v", n, err, want)
 			}
 		}
 	}, harness.Compact, harness.Split)

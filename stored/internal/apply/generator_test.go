@@ -145,6 +145,10 @@ func (g *generator) batch() *logpb.Batch {
 		b.Needs = version.InitialTxn
 		b.Commands[0].Kind = logpb.Command_INITIAL_TXN
 	}
+	if b.Commands[0].Kind == logpb.Command_TXN_V2 && len(b.Commands[0].Body)%4 == 0 { // small values have the same results
+		b.Needs = version.TxnV3
+		b.Commands[0].Kind = logpb.Command_TXN_V3
+	}
 	return b
 }
 

@@ -59,6 +59,10 @@ var kinds = [...]kind{
 		permit: (*Machine).permitTxn, apply: (*Machine).applyTxnV2, preview: (*Preview).txn,
 		despiteNoSpace: true, keysOnly: true, op: "Txn",
 	},
+	logpb.Command_TXN_V3: {
+		permit: (*Machine).permitTxn, apply: (*Machine).applyTxnV3, preview: (*Preview).txn,
+		despiteNoSpace: true, keysOnly: true, op: "Txn",
+	},
 	logpb.Command_INITIAL_TXN: {
 		permit: (*Machine).permitTxn, apply: (*Machine).applyInitialTxn, preview: (*Preview).txn,
 		despiteNoSpace: true, keysOnly: true, op: "Txn",

@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/keyspace"
 	"github.com/quartet-kv/quartet/services/kv"
@@ -76,11 +77,12 @@ func (t *lazyTxn) Bytes() int { return t.bytes }
 // revision lacks these keys, but each range would have to look them up to find that out. If the transaction has
 // many ranges, they also share their counts.
 func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
-	if t.bytes > outcome.BodyBytesMax { // txn.keep has dropped items
+	memory := budget.NewAllowance(t.state.MemoryLimit)
+	if t.bytes > outcome.BodyBytesMax || !takeBody(&memory, t.bytes) { // txn.keep drops items beyond the first limit
 		return nil, errs.ErrOutcomeTooLarge
 	}
 	if !t.reads {
-		return t.append(ctx, nil, t.state, nil, outcome.BodyBytesMax)
+		return t.append(ctx, nil, t.state, nil, nil, outcome.BodyBytesMax)
 	}
 	index := &overlay{}
 	for i := range t.changes {
@@ -91,7 +93,12 @@ func (t *lazyTxn) Build(ctx context.Context) ([]byte, error) {
 	if t.manyRanges {
 		index.remaining.reset(t.appendBorders(nil))
 	}
-	return t.append(ctx, nil, t.state, index, outcome.BodyBytesMax)
+	return t.append(ctx, nil, t.state, index, new(memory), outcome.BodyBytesMax)
+}
+
+// takeBody reports whether there is memory for the body of a response, and for the copy that gRPC sends.
+func takeBody(memory *budget.Allowance, bytes int) bool {
+	return memory.Take(int64(bytes), int64(bytes))
 }
 
 // appendBorders appends the bounds of all ranges and sweeps. A missing upper bound becomes a border above
@@ -114,14 +121,14 @@ func (t *txnResponse) appendBorders(borders []string) []string {
 
 // append appends the TxnResponse without its header, and fails if b would exceed room bytes. All operations share
 // index, so they must be appended in order.
-func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, index *overlay, room int) ([]byte, error) {
+func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, index *overlay, memory *budget.Allowance, room int) ([]byte, error) {
 	if t.succeeded {
 		b = kv.AppendInt(b, fieldTxnSucceeded, 1)
 	}
 	for i := range t.ops {
 		op, start := &t.ops[i], len(b)
 		var err error
-		b, err = op.append(ctx, b, state, index, room)
+		b, err = op.append(ctx, b, state, index, memory, room)
 		if err != nil {
 			return nil, err
 		}
@@ -137,16 +144,16 @@ func (t *txnResponse) append(ctx context.Context, b []byte, state *mvcc.State, i
 
 // append appends the response of one operation, and evaluates it first if it is a deferred range. room is the limit on
 // the length of b.
-func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, index *overlay, room int) ([]byte, error) {
+func (o *opResponse) append(ctx context.Context, b []byte, state *mvcc.State, index *overlay, memory *budget.Allowance, room int) ([]byte, error) {
 	switch o.kind {
 	case fieldOpTxn:
 		// Etcd fills in the outermost header only; a nested one is there, empty.
-		return o.txn.append(ctx, kv.AppendMessage(b, kv.FieldHeader, nil), state, index, room)
+		return o.txn.append(ctx, kv.AppendMessage(b, kv.FieldHeader, nil), state, index, memory, room)
 	case fieldOpRange:
 		answer := o.ranged.answer
 		if answer == nil {
 			var err error
-			answer, err = o.ranged.evaluate(ctx, state, index, room-len(b))
+			answer, err = o.ranged.evaluate(ctx, state, index, memory, room-len(b))
 			if err != nil {
 				return nil, err
 			}
@@ -197,6 +204,10 @@ func (r *sweptResponse) Bytes() int {
 
 // Build implements outcome.Lazy.
 func (r *sweptResponse) Build(context.Context) ([]byte, error) {
+	memory := budget.NewAllowance(r.state.MemoryLimit)
+	if !takeBody(&memory, r.Bytes()) {
+		return nil, errs.ErrOutcomeTooLarge
+	}
 	return r.append(nil, &overlay{}, outcome.BodyBytesMax)
 }
 

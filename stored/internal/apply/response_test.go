@@ -3,13 +3,17 @@ package apply_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/kv"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 )
 
@@ -80,4 +84,55 @@ func TestRangeOfAWriteEndsWithoutMemory(t *testing.T) {
 			t.Errorf("with the limit %d: got %v, want %v", limit, err, want)
 		}
 	}
+}
+
+func TestResponseToAWriteNeedsMemory(t *testing.T) {
+	const keys = 20
+	gets := &etcdserverpb.TxnRequest{}
+	puts := &etcdserverpb.TxnRequest{}
+	for i := range keys {
+		gets.Success = append(gets.Success, rangeOp(&etcdserverpb.RangeRequest{Key: numbered("k", i)}))
+		puts.Success = append(puts.Success, putOp(&etcdserverpb.PutRequest{Key: numbered("k", i), PrevKv: true}))
+	}
+	for name, c := range map[string]struct {
+		kind    logpb.Command_Kind
+		request proto.Message
+	}{
+		"gets":   {logpb.Command_TXN, gets},
+		"puts":   {logpb.Command_TXN, puts},
+		"delete": {logpb.Command_DELETE_RANGE, &etcdserverpb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), PrevKv: true}},
+	} {
+		w := openWorld(t, true, 1<<20)
+		for i := range keys {
+			w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: numbered("k", i), Value: make([]byte, 500<<10)})
+		}
+		response := responseOf(w.do(c.kind, c.request))
+		if name == "gets" && response.Bytes() > 2<<20 {
+			t.Errorf("every store holds %d bytes for the gets", response.Bytes())
+		}
+		for limit, want := range map[int64]error{1 << 20: errs.ErrOutcomeTooLarge, 1 << 30: nil} {
+			w.state.MemoryLimit = limit
+			_, err := response.Build(t.Context())
+			if !errors.Is(err, want) {
+				t.Errorf("%s with the limit %d: got %v, want %v", name, limit, err, want)
+			}
+		}
+	}
+}
+
+func TestOnlyTxnV3LimitsCopiedValues(t *testing.T) {
+	w := openWorld(t, true, neverSweep)
+	const keys = kv.CopiedBytesMax >> 20
+	var copies []*etcdserverpb.RequestOp
+	for i := range keys + 1 {
+		w.do(logpb.Command_PUT, &etcdserverpb.PutRequest{Key: numbered("k", i), Value: make([]byte, 1<<20)})
+		copies = append(copies, putOp(&etcdserverpb.PutRequest{Key: numbered("k", i), IgnoreValue: true}))
+	}
+	expect := func(want error, kind logpb.Command_Kind, n int) {
+		w.expectOutcome(want, fmt.Sprint(n, " copies"), &logpb.Command{Kind: kind, Body: encode(&etcdserverpb.TxnRequest{Success: copies[:n]})})
+	}
+	expect(nil, logpb.Command_TXN_V3, keys)
+	expect(rpctypes.ErrGRPCRequestTooLarge, logpb.Command_TXN_V3, keys+1)
+	expect(nil, logpb.Command_TXN_V2, keys+1)
+	expect(nil, logpb.Command_TXN, keys+1)
 }

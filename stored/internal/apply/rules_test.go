@@ -32,7 +32,7 @@ var (
 
 // variants are the kinds of command that take the same request as a command of the scenarios.
 var variants = map[string][]logpb.Command_Kind{
-	"txn":    {logpb.Command_TXN_V2, logpb.Command_COMPACTOR_TXN},
+	"txn":    {logpb.Command_TXN_V2, logpb.Command_TXN_V3, logpb.Command_COMPACTOR_TXN},
 	"expire": {logpb.Command_LEASE_EXPIRE_V2},
 }
 

@@ -20,13 +20,20 @@ import (
 // opOverheadBytes is what a kept operation's response costs.
 const opOverheadBytes = 96
 
+// eagerBytesMax limits the values that every store reads for the gets of a transaction. Only the store that sends the response
+// reads the others.
+const eagerBytesMax = 1 << 20
+
 // txn is a transaction being applied.
 type txn struct {
 	m     *Machine
 	src   kv.Source // the state before it
 	bytes int       // what keeping its response costs
-	// v2 is true for a TXN_V2. The other kinds refuse a second change of a key, and accept every negative revision.
+	// v2 is true from TXN_V2 on. The other kinds refuse a second change of a key, and accept every negative revision.
 	v2 bool
+	// v3 is true for a TXN_V3, which limits copied. Those are the bytes of the values that puts with ignore_value write again.
+	v3     bool
+	copied int
 	// swept are the sweeps that the responses include. Their sizes are known after the commit.
 	swept []*sweep
 
@@ -44,6 +51,10 @@ func (m *Machine) applyCompactorTxn(body []byte) (result, error) {
 
 func (m *Machine) applyTxnV2(body []byte) (result, error) {
 	return m.applyTxn(logpb.Command_TXN_V2, body)
+}
+
+func (m *Machine) applyTxnV3(body []byte) (result, error) {
+	return m.applyTxn(logpb.Command_TXN_V3, body)
 }
 
 // applyInitialTxn applies a transaction only if the cluster has never had a key.
@@ -65,7 +76,8 @@ func (m *Machine) applyTxn(id logpb.Command_Kind, body []byte) (result, error) {
 	if raised(m.meta.Alarms, etcdserverpb.AlarmType_NOSPACE) && kv.MayPut(&req) && (!compactor || !kv.IsCompactorTxn(&req)) {
 		return refused(rpctypes.ErrGRPCNoSpace)
 	}
-	t := txn{m: m, src: present{m}, v2: id == logpb.Command_TXN_V2}
+	v3 := id == logpb.Command_TXN_V3
+	t := txn{m: m, src: present{m}, v2: v3 || id == logpb.Command_TXN_V2, v3: v3}
 	choices, err := kv.AppendChoices(make([]bool, 0, 8), t.src, &req)
 	if err != nil {
 		return result{}, err
@@ -196,7 +208,7 @@ func (t *txn) keep(items []keyspace.Item) []keyspace.Item {
 }
 
 // gatherPut adds a put, or returns why it is refused. A put must not follow a put of the same key. It may follow a delete
-// of the key only in a TXN_V2.
+// of the key only from TXN_V2 on. A TXN_V3 may copy only kv.CopiedBytesMax.
 func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	w := &t.m.write
 	earlier, changed := w.find(put.key)
@@ -212,6 +224,12 @@ func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	}
 	if changed {
 		return t.recreate(put, prev), nil
+	}
+	if put.ignoreValue {
+		t.copied += len(prev.Value)
+	}
+	if t.v3 && t.copied > kv.CopiedBytesMax {
+		return rpctypes.ErrGRPCRequestTooLarge, nil
 	}
 	t.m.gatherPut(put, prev)
 	if put.prevKV && prev.Exists() {
@@ -243,7 +261,7 @@ func (t *txn) recreate(put *putRequest, stored keyspace.Item) error {
 	return nil
 }
 
-// gatherDelete adds a delete, or returns why it is refused. In a TXN_V2 the delete replaces the earlier puts in its
+// gatherDelete adds a delete, or returns why it is refused. From TXN_V2 on, the delete replaces the earlier puts in its
 // range. The other kinds refuse such a delete. A long transaction hides the range afterwards, even if it was empty,
 // because each walk of the row store passes the tombstones of earlier revisions.
 func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) (reason, err error) {
@@ -277,8 +295,8 @@ func (t *txn) gatherDelete(o *opResponse, req *etcdserverpb.DeleteRangeRequest) 
 	return nil, nil
 }
 
-// gatherRange reads a single key of the current revision at once. It leaves any other range to the response. It reads
-// nothing once the response is too large to be sent, and no value that a filter excludes.
+// gatherRange reads a single key of the current revision at once, without a value that a filter excludes. It leaves any other
+// range to the response, and all ranges once that exceeds eagerBytesMax.
 func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	changes := t.m.write.changes
 	p := &pendingRange{req: req, revision: req.Revision}
@@ -288,7 +306,7 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	}
 	o.ranged = p
 	t.bytes += proto.Size(req) + opOverheadBytes
-	if len(req.RangeEnd) > 0 || req.Revision > 0 || t.bytes > outcome.BodyBytesMax {
+	if len(req.RangeEnd) > 0 || req.Revision > 0 || t.bytes > eagerBytesMax {
 		t.deferred++
 		return nil
 	}
@@ -310,10 +328,10 @@ func (t *txn) gatherRange(o *opResponse, req *etcdserverpb.RangeRequest) error {
 	return err
 }
 
-// evaluate reads the range after the commit, within room bytes and the memory of the process. index is shared by the
+// evaluate reads the range after the commit, within room bytes. index and memory are shared by the
 // operations of one response. ctx does not end a range that has begun, because the client cannot repeat a write to
 // get its response.
-func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, index *overlay, room int) (*kv.Ranged, error) {
+func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, index *overlay, memory *budget.Allowance, room int) (*kv.Ranged, error) {
 	if ctx.Err() != nil {
 		return nil, context.Cause(ctx)
 	}
@@ -321,7 +339,6 @@ func (p *pendingRange) evaluate(ctx context.Context, state *mvcc.State, index *o
 	if p.req.Revision <= 0 {
 		src = &overlaid{overlay: index, base: src, over: p.over}
 	}
-	memory := budget.NewAllowance(state.MemoryLimit)
 	r, err := kv.Range(src, p.req, kv.Limits{Bytes: max(room, 1), Take: memory.Take})
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ func (s *Server) holding(ctx context.Context, read func(take func(now, later int
 		share -= now + later
 		return limit == 0 || share >= 0
 	})
-	if errors.Is(err, errLarge) && limit != 0 {
+	if errors.Is(err, errLarge) && limit != 0 && share < 0 {
 		allowance := memory.NewAllowance(limit)
 		err = attempt(wholeMax, allowance.Take)
 	}

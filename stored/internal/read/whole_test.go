@@ -3,6 +3,7 @@ package read
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 
@@ -52,6 +53,49 @@ func TestReadsThatHoldTooMuchAreRefused(t *testing.T) {
 				t.Errorf("%s with the limit %d: got %d chunks and %v, want %v", name, limit, len(stream.chunks), err, want)
 			}
 		}
+	}
+}
+
+// frozenStream is the stream of a receiver that does not read.
+type frozenStream struct {
+	keepingStream
+	first chan *storepb.ScanChunk
+}
+
+func (s *frozenStream) Send(chunk *storepb.ScanChunk) error {
+	s.first <- chunk
+	<-s.ctx.Done()
+	return s.ctx.Err()
+}
+
+func TestOnlyReadsThatAGatewayCollectsHoldASlot(t *testing.T) {
+	s, _ := withLargeValues(t)
+	counter := prometheus.NewCounter(prometheus.CounterOpts{})
+	server := NewServer(s.State, 1<<30, nil, Metrics{Ranges: counter, Scans: counter})
+	sorted := &etcdserverpb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), SortTarget: etcdserverpb.RangeRequest_MOD, Limit: 3}
+	encoded, err := proto.Marshal(sorted)
+	must(t, err)
+	txn, err := proto.Marshal(txnOf(sorted, 1))
+	must(t, err)
+	for scan, want := range map[*storepb.ScanRequest]bool{
+		{Range: encoded}:                      true,
+		{Range: encoded, ChunkBytes: 1 << 20}: false,
+		{Read: &storepb.ReadRequest{Kind: storepb.ReadRequest_TXN, Body: txn}}: true,
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		stream := &frozenStream{keepingStream{ctx: ctx}, make(chan *storepb.ScanChunk)}
+		var running sync.WaitGroup
+		running.Go(func() { _ = server.Scan(scan, stream) }) // it ends with ctx
+		keys := (<-stream.first).Keys
+		free := server.whole.TryAcquire(wholeMax)
+		if free {
+			server.whole.Release(wholeMax)
+		}
+		if free == want || keys != 3 {
+			t.Errorf("%v: the chunk has %d keys, and all slots are free: %t", scan, keys, free)
+		}
+		cancel()
+		running.Wait()
 	}
 }
 
