@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -21,9 +22,6 @@ import (
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/errs"
 )
-
-// smallKeys is a number of keys whose list is small in gRPC, and too large in JSON.
-const smallKeys = 550_000
 
 // postOf returns the status and the beginning of the response to a JSON request.
 func postOf(ctx context.Context, t *testing.T, url, body string) (int, string) {
@@ -44,15 +42,19 @@ func postOf(ctx context.Context, t *testing.T, url, body string) (int, string) {
 	return response.StatusCode, string(text)
 }
 
-func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
+// smallBudgets returns the options of a cluster with little memory. It skips the test in a container, whose limit would decide.
+func smallBudgets(t *testing.T) harness.Options {
 	tier.Slow.Require(t)
 	if budget.Limit(0) != 0 {
-		t.Skip("the limit of this container decides")
+		t.Skip("this test needs a machine without a memory limit")
 	}
-	opts := harness.Options{Members: 1, Env: []string{
+	return harness.Options{Members: 1, Env: []string{
 		"QUARTET_MEMBER_MEMORY_BUDGET=128MiB", "QUARTET_STORED_MEMORY_BUDGET=128MiB", "QUARTET_GATEWAYD_MEMORY_BUDGET=64MiB",
 	}}
-	onFresh(t, opts, func(t *testing.T, tg *target) {
+}
+
+func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
+	onFresh(t, smallBudgets(t), func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		for i := range 180 {
 			_, err := tg.client.Put(ctx, "k"+strconv.Itoa(i), strings.Repeat("v", 1<<20))
@@ -90,16 +92,6 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 		if !errors.Is(err, errs.ErrOutcomeTooLarge) {
 			t.Errorf("a write with a response above a quarter of the budget: %v", err)
 		}
-		for i := range smallKeys / 125 {
-			var puts []clientv3.Op
-			for j := range 125 {
-				puts = append(puts, clientv3.OpPut("s"+strconv.Itoa(i*125+j), ""))
-			}
-			_, err = tg.client.Do(ctx, txn(puts...))
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
 		const keys = `"key":"aw==","range_end":"bA=="`
 		for _, c := range []struct {
 			path, body, want string
@@ -107,7 +99,6 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 		}{
 			{"range", `{` + keys + `,"limit":8}`, "kvs", http.StatusOK},
 			{"range", `{` + keys + `,"limit":60}`, "in pages", http.StatusBadRequest},
-			{"deleterange", `{"key":"cw==","range_end":"dA==","prev_kv":true}`, "was applied", http.StatusBadRequest},
 		} {
 			code, text := postOf(ctx, t, "http://"+tg.conn.Target()+"/v3/kv/"+c.path, c.body)
 			if code != c.status || !strings.Contains(text, c.want) {
@@ -115,6 +106,34 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 			}
 		}
 	}, harness.Compact, harness.Split)
+}
+
+// The response is small enough for gRPC, but not for the names of its fields in JSON.
+func TestJSONResponseToAWriteNeedsMemory(t *testing.T) {
+	onFresh(t, smallBudgets(t), func(t *testing.T, tg *target) {
+		const txns, perTxn = 1700, 128
+		ctx := patientContext(t)
+		var writes errgroup.Group
+		writes.SetLimit(16)
+		for i := range txns {
+			writes.Go(func() error {
+				var puts []clientv3.Op
+				for j := range perTxn {
+					puts = append(puts, clientv3.OpPut("k"+strconv.Itoa(i*perTxn+j), strings.Repeat("v", 45)))
+				}
+				_, err := tg.client.Txn(ctx).Then(puts...).Commit()
+				return err
+			})
+		}
+		err := writes.Wait()
+		if err != nil {
+			t.Fatal(err)
+		}
+		code, text := postOf(ctx, t, "http://"+tg.conn.Target()+"/v3/kv/deleterange", `{"key":"aw==","range_end":"bA==","prev_kv":true}`)
+		if code != http.StatusBadRequest || !strings.Contains(text, "was applied") {
+			t.Errorf("got %d, %s", code, text)
+		}
+	}, harness.Split)
 }
 
 // A store cannot refuse a write for lack of memory. It would fail at each start, and so would all other stores.
