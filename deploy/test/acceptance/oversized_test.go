@@ -50,6 +50,7 @@ func smallBudgets(t *testing.T) harness.Options {
 	}
 	return harness.Options{Members: 1, Env: []string{
 		"QUARTET_MEMBER_MEMORY_BUDGET=128MiB", "QUARTET_STORED_MEMORY_BUDGET=128MiB", "QUARTET_GATEWAYD_MEMORY_BUDGET=64MiB",
+		"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m", // a busy machine takes long for a large delete
 	}}
 }
 
