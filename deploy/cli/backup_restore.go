@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/deploy/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/stored"
 )

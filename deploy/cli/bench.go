@@ -11,7 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/bench"
+	"github.com/quartet-kv/quartet/deploy/internal/bench"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 )
 

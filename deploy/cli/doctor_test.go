@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 

@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/deploy/internal/undo"
 	"github.com/quartet-kv/quartet/services/keyfile"

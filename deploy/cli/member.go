@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/deploy/allinone"
-	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/services/keytext"
 	"github.com/quartet-kv/quartet/stored"
 )

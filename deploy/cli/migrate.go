@@ -15,8 +15,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/allinone"
-	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
+	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/services/filesys"

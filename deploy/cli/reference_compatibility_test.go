@@ -25,8 +25,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"github.com/quartet-kv/quartet/deploy/etcdflags"
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 )
 
 // TestCompatibilityReference fails if reference/compatibility.md does not describe what a running member

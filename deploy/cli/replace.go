@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/deploy/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/clock"
 )

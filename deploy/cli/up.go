@@ -19,10 +19,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/quartet-kv/quartet/deploy/allinone"
-	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
-	"github.com/quartet-kv/quartet/deploy/split"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/split"
 	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/daemon"
 	"github.com/quartet-kv/quartet/services/datadir"

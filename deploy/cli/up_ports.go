@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 )
 
 const (

@@ -13,7 +13,7 @@
 // reverse order of their start (see RunStages). The first error ends the process with exit status 1, so a
 // daemon never continues in a partly failed state.
 //
-// The same Service runs in every deployment mode. Command gives it a separate process, and deploy/allinone
+// The same Service runs in every deployment mode. Command gives it a separate process, and deploy/internal/allinone
 // runs several Services in one process on an inproc.Fabric.
 //
 // The TLS handshake and the role checks are implemented in services/internal/mtls, and etcd's log formats

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/allinone"
-	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/services/clock"

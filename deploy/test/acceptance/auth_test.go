@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 )
 
 // one is one endpoint of one member, so every call meets the same state. Its password hashes have the lowest cost.

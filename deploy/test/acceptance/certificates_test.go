@@ -16,8 +16,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/services/certs"
 )
 

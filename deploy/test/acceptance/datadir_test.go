@@ -15,8 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 )
 
 // serverCommands returns the command line, without --data-dir, of every server that has a data directory.

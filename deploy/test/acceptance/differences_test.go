@@ -1,6 +1,6 @@
 package acceptance
 
-import "github.com/quartet-kv/quartet/deploy/harness"
+import "github.com/quartet-kv/quartet/deploy/internal/harness"
 
 // difference is a rule that some targets are known not to follow. Each is named
 // for what the listed targets do, and is used by name in the test that meets it.

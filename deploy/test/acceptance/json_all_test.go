@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
 
 // posted is a request in JSON and its answer; * stands for what varies.

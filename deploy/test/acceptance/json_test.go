@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
 
 // web is a scene seen through curl.

@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/etcdutl/v3/snapshot"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
 
 func TestRestoredMembershipOverridesTheFlagsOfTheStart(t *testing.T) {

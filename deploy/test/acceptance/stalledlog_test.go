@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
 
 // The log output is a full pipe from the start, so no log record is ever written.

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )

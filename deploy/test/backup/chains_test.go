@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
 
 // saveSource saves the source's state, and returns a function that takes the stopped source back to that state.

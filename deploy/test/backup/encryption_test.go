@@ -10,7 +10,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 

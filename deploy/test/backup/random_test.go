@@ -3,7 +3,7 @@ package backup
 import (
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/objects/objectstest"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )

@@ -11,7 +11,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/deploy/internal/objects/objectstest"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 

@@ -1,4 +1,4 @@
-// Package docs tests the repository's Markdown files, and its layout with the rules of services/lint.
+// Package docs tests the repository's Markdown files, and its layout with the rules of deploy/test/lint.
 //
 // The references of every file are checked by a plain "go test": links and their anchors, paths of
 // sources, and names of tests.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/services/lint"
+	"github.com/quartet-kv/quartet/deploy/test/lint"
 )
 
 func TestHouseRules(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/deploy/allinone"
-	"github.com/quartet-kv/quartet/deploy/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/certs"
 	"github.com/quartet-kv/quartet/services/daemon"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/services/certs"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/test/machines"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/dial"
 )

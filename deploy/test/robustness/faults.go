@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/services/clock"
 )
 

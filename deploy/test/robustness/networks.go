@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/test/machines"
 )
 
 // Worst of a poor network.

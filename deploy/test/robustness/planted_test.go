@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/planted"
 )

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/machines"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/deploy/test/workload"
 )

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
-	"github.com/quartet-kv/quartet/deploy/machines"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/machines"
 	"github.com/quartet-kv/quartet/deploy/test/workload"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 )
 
 // The actions in this file may lose acknowledged writes. They abort the workload, and start a new one after the loss.

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/deploy/allinone"
+	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/install"

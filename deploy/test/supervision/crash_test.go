@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/split"
+	"github.com/quartet-kv/quartet/deploy/internal/split"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/deploy/ports"
 	"github.com/quartet-kv/quartet/services/certs"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	natsgo "github.com/nats-io/nats.go"
 
-	"github.com/quartet-kv/quartet/deploy/split"
+	"github.com/quartet-kv/quartet/deploy/internal/split"
 )
 
 const splitCluster = "quartet up --split --members=1 --data-dir=data --client-addr=ADDR0 "

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/deploy/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/deploy/ports"
 )
 
 // patience limits every wait.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/deploy/ports"
+	"github.com/quartet-kv/quartet/deploy/internal/ports"
 )
 
 // All starts use one directory, so the log of gatewayd already has another error at the last start.

@@ -1,0 +1,108 @@
+package allinone
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+
+	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
+	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
+	"github.com/quartet-kv/quartet/deploy/internal/install"
+	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+// MemberDirLayout describes the data directory of one member. As in etcd, an installer can keep its own files there.
+func MemberDirLayout() datadir.Layout {
+	return datadir.Layout{
+		Scratch: install.Scratch(),
+		Subdirs: map[string]datadir.Layout{install.LogDir: consensusd.DirLayout(), install.StoreDir: stored.DirLayout()},
+		Shared:  true,
+		// A snapshot, the files of etcd, and those of a Raft log or a store.
+		Databases: append([]string{"/*.db", "db", "*.wal", "*.snap", "*.seg", "MANIFEST"}, consensusd.DirLayout().State...),
+	}
+}
+
+// installConfig describes the data directory and the place of the Raft log.
+func installConfig(c etcdflags.Config, o Options) install.Config {
+	layout := MemberDirLayout()
+	if c.Existing { // a member that joins cannot serve an empty store
+		layout.Databases = nil
+	}
+	return install.Config{
+		FS: filesys.OS(), Layout: layout, SelfHeal: o.SelfHeal, Backup: o.Backup != nil, WALDir: c.WALDir,
+		Etcd: etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
+	}
+}
+
+// adviseEngine adds the member's engine to the restore command that a refusal advises.
+func adviseEngine(err error, o Options) error {
+	if o.Engine == "" {
+		return err
+	}
+	return datadir.AdviseRestore(err, "", "--engine", o.Engine)
+}
+
+// followPlan imports or records etcd's files, and places the Raft log.
+func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, o Options, peers *peerNetwork, log *slog.Logger) (err error) {
+	if plan.Action == install.Import {
+		network := etcdimport.Network{Connect: peers.connect, Listen: peers.listeners}
+		err = etcdimport.Run(ctx, plan, etcdimport.Config{Engine: o.Engine, ForceNewCluster: c.ForceNew, Network: network}, log)
+	} else {
+		err = plan.RecordEtcd(log)
+	}
+	if err != nil {
+		return err
+	}
+	return install.PlaceLog(plan.Config, log)
+}
+
+// dryRun returns what a start would do. It changes nothing, and reads etcd's files if the start would import them.
+func dryRun(c etcdflags.Config, o Options) (install.Action, error) {
+	plan, err := install.NewPlan(installConfig(c, o))
+	if plan.Action == install.Import {
+		_, err = etcddir.Read(plan.Config.Etcd)
+	}
+	return plan.Action, adviseEngine(err, o)
+}
+
+// updatePlaceholder makes member/snap/db show start scripts whether the directory holds a log or a store. The member
+// does not need the file, so a failure, for example on a full disk, does not stop it.
+func updatePlaceholder(dataDir string, log *slog.Logger) {
+	used, err := MemberDirLayout().Used(dataDir)
+	if used {
+		err = install.WritePlaceholder(filesys.OS(), dataDir)
+	} else if err == nil {
+		err = install.RemovePlaceholder(filesys.OS(), dataDir)
+	}
+	if err != nil {
+		log.Warn("updating the placeholder member/snap/db failed; a start script that looks for this file may remove the member", "err", err)
+	}
+}
+
+// checkDataDir reports why a member cannot start on its data directory. It accepts the directory of a
+// running etcd, because operators check their configuration before they stop etcd.
+func checkDataDir(c etcdflags.Config, o Options) error {
+	if err := c.CheckDefaultDataDir(); err != nil {
+		return err
+	}
+	if _, err := dryRun(c, o); !errors.Is(err, etcddir.ErrInUse) {
+		return err
+	}
+	return nil
+}
+
+// DescribeImport returns one line about etcd's data in the data directory, or "" if a start would import nothing.
+func DescribeImport(c etcdflags.Config, o Options) string {
+	action, err := dryRun(c, o)
+	switch {
+	case errors.Is(err, etcddir.ErrInUse):
+		return "etcd is running on the data directory; its files can be checked once it has stopped"
+	case err == nil && action == install.Import:
+		return "the data directory holds etcd's data, which the first start imports"
+	}
+	return ""
+}

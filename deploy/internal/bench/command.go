@@ -1,0 +1,135 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/internal/bar"
+)
+
+// Command returns "quartet bench" without the flags for TLS and users. It starts clusters with the running program.
+func Command() *cobra.Command { return CommandWithClient(nil) }
+
+// CommandWithClient is like Command, but calls configure once for the settings of the clients of --endpoints.
+// The clusters that the command starts do not use these settings.
+func CommandWithClient(configure func(endpoints []string) (clientv3.Config, error)) *cobra.Command {
+	cfg := DefaultConfig()
+	cfg.configure = configure
+	var markdown, csvPath, svg string
+	cmd := &cobra.Command{
+		Use:   "bench",
+		Short: "Benchmark a running cluster, compare storage engines, or compare Quartet with etcd",
+		Long: `Measures throughput and latency.
+
+With --endpoints, it loads a running cluster. It uses only keys under --prefix, which must be empty, and needs only
+the permission to read and write them. It removes its keys and leases at the end, also after an error or Ctrl-C.
+
+With --targets, it starts the clusters, alternates between them, and also measures the servers' CPU time per
+operation, their peak memory and their use of the disk. These figures require Linux. The clusters keep their data in
+$TMPDIR. With --compare-engines, it starts one cluster for each storage engine. The daemons of the target split
+run without TLS, as with "quartet up --split --tls=false".`,
+		Example: "  quartet bench --endpoints 127.0.0.1:2379 --workloads put,get\n" +
+			"  quartet bench --endpoints 127.0.0.1:2379 --workloads get --keys 100 --rate 1000 --duration 15s\n" +
+			"  quartet bench --compare-engines all --workloads put,get\n" +
+			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
+		Args: cobra.NoArgs,
+		RunE: runAndWrite(&cfg, &cfg.Clusters, runUntilSignal, func(out io.Writer, cfg Config, rows []Row) error {
+			return errors.Join(
+				writeTo(markdown, out, func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
+				writeTo(csvPath, io.Discard, func(w io.Writer) error { return WriteCSV(w, rows) }),
+				writeTo(svg, io.Discard, func(w io.Writer) error { return Plot(w, rows) }))
+		}),
+	}
+	cfg.AddFlags(cmd.Flags())
+	cmd.MarkFlagsMutuallyExclusive("engine", "compare-engines")
+	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the results as a Markdown table; empty selects standard output")
+	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the results as CSV; empty writes none")
+	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")
+	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand(), countsCommand(), backupCommand(), migrateCommand())
+	for _, sub := range cmd.Commands() {
+		sub.Hidden = true // only developers need them; docs/internals/benchmarks.md lists them
+	}
+	return cmd
+}
+
+// runUntilSignal is Run for the command line. With --endpoints, a signal cancels the run, so that it cleans up.
+// Further signals have no effect, because programs such as timeout send two. Every step of the cleanup has a time limit.
+func runUntilSignal(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
+	if len(cfg.Endpoints) == 0 {
+		return Run(ctx, cfg, log)
+	}
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
+		signals = append(signals, syscall.SIGHUP)
+	}
+	ctx, stop := signal.NotifyContext(ctx, signals...)
+	defer stop()
+	// Ctrl-C also ends a program that reads the log from a pipe. The next log record must not end this process.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+	return Run(ctx, cfg, log)
+}
+
+// runAndWrite returns the body of a command. It measures with a log and a progress bar on standard error,
+// and writes the completed results even after an error. c points into cfg.
+func runAndWrite[C, R any](cfg *C, c *Clusters, measure func(context.Context, C, *slog.Logger) ([]R, error),
+	write func(io.Writer, C, []R) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) (err error) {
+		if c.Quartet == "" {
+			if c.Quartet, err = os.Executable(); err != nil {
+				return err
+			}
+		}
+		b := bar.New(cmd.ErrOrStderr())
+		c.Progress = b.Report
+		results, err := measure(cmd.Context(), *cfg, slog.New(slog.NewTextHandler(overBar{cmd.ErrOrStderr(), b}, nil)))
+		b.Clear()
+		if len(results) == 0 {
+			return err
+		}
+		return errors.Join(err, write(cmd.OutOrStdout(), *cfg, results))
+	}
+}
+
+// overBar writes lines where a bar stood.
+type overBar struct {
+	io.Writer
+	bar *bar.Bar
+}
+
+func (o overBar) Write(line []byte) (int, error) {
+	o.bar.Clear()
+	return o.Writer.Write(line)
+}
+
+// writeTo writes to the named file, or to fallback without a name.
+func writeTo(path string, fallback io.Writer, write func(io.Writer) error) error {
+	if path == "" {
+		return write(fallback)
+	}
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(write(f), f.Close())
+}
+
+// ownCPU is the user and system time of this process: the clients' cost.
+func ownCPU() time.Duration {
+	var r syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
+		return 0
+	}
+	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}

@@ -1,0 +1,231 @@
+package bench
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/stored"
+)
+
+const dialWithin = 5 * time.Second
+
+// etcdQuotaBytes replaces etcd's default of 2 GiB. Quartet has no quota by default.
+const etcdQuotaBytes uint64 = 8 << 30
+
+// Where connections go.
+const (
+	atAll    = "all"
+	atLeader = "leader"
+)
+
+// Config is what to measure, and how hard.
+type Config struct {
+	Clusters
+	Endpoints []string // a cluster that runs already
+	Workloads []string // names of workloads, in order
+	At        string   // atAll or atLeader
+
+	Conns, Clients int           // connections, and callers that share them
+	Rate           float64       // operations that are begun a second; 0: as callers are answered
+	Total          int           // operations per round; 0: only Duration counts
+	Duration       time.Duration // of a round; 0: only Total counts
+	Rounds         int           // of each workload on each target
+	WarmUp         bool          // one more round comes first, and does not count
+	Keys           int           // keys that reads and ranges work on
+	KeySize        int           // bytes
+	ValueSize      int           // bytes
+	Watchers       int           // of the watch workload
+
+	compared  []string                                          // engines that each get their own clusters; empty selects Engine
+	prefix    string                                            // of the keys at Endpoints; empty selects defaultPrefix
+	configure func(endpoints []string) (clientv3.Config, error) // the clients of Endpoints; nil selects plainClient
+}
+
+// Clusters are what to start, and from which programs.
+type Clusters struct {
+	Targets         []harness.Kind // read from --targets by validate
+	Members         int            // of each cluster
+	Engine          string         // of Quartet
+	Quartet, Oracle string         // programs to use; empty: built from source
+	Progress        progress.Func  // may be nil
+	targets         string
+}
+
+func (c *Clusters) addFlags(f *pflag.FlagSet) {
+	f.StringVar(&c.targets, "targets", c.targets, "comma-separated clusters to start and measure: up, compact, split, etcd37, etcd34")
+	f.IntVar(&c.Members, "members", c.Members, "number of members in each started cluster")
+	f.StringVar(&c.Engine, "engine", c.Engine, "storage engine of Quartet's stores: badger, pebble, memory, or one that the started program has registered; "+
+		"a comma-separated list mixes the engines in one compact cluster")
+	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty selects this program")
+	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "path of the etcd 3.7 program to start; empty builds deploy/test/etcd37, which requires the source tree")
+}
+
+func (c *Clusters) validate() error {
+	if c.targets == "" {
+		return nil
+	}
+	kinds, err := harness.ParseKinds(c.targets)
+	if err != nil {
+		return fmt.Errorf("--targets: %w", err)
+	}
+	c.Targets = kinds
+	return nil
+}
+
+// options start a cluster of one kind.
+func (c *Clusters) options(kind harness.Kind, bins *harness.Binaries) harness.Options {
+	opts := harness.Options{Kind: kind, Members: c.Members, Binaries: bins, Engine: c.Engine}
+	if !kind.Quartet() {
+		opts.Args = []string{fmt.Sprint("--quota-backend-bytes=", etcdQuotaBytes)}
+	}
+	return opts
+}
+
+// withBinaries calls a function with the programs, and then removes what had to be built.
+func (c *Clusters) withBinaries(do func(*harness.Binaries) error) error {
+	dir, err := os.MkdirTemp("", "bench-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	bins := harness.NewBinaries(dir)
+	bins.Fetch, bins.Quartet, bins.Oracle = true, cmp.Or(c.Quartet, bins.Quartet), cmp.Or(c.Oracle, bins.Oracle)
+	return do(bins)
+}
+
+// DefaultConfig is a load that two cores bear: a minute for all workloads of one
+// target.
+func DefaultConfig() Config {
+	return Config{
+		Clusters: Clusters{Members: 3, Engine: "badger"}, Workloads: usualWorkloads(), At: atAll,
+		Conns: 100, Clients: 1000, Total: 20000, Duration: 30 * time.Second, Rounds: 1,
+		Keys: 10000, KeySize: 8, ValueSize: 256, Watchers: 1000,
+	}
+}
+
+// AddFlags declares every field as a flag.
+func (c *Config) AddFlags(f *pflag.FlagSet) {
+	f.StringSliceVar(&c.Endpoints, "endpoints", c.Endpoints, "comma-separated client addresses of a running cluster")
+	f.StringVar(&c.prefix, "prefix", defaultPrefix, "prefix of all keys at --endpoints, which must have no keys yet; an empty value selects the default")
+	c.addFlags(f)
+	f.StringSliceVar(&c.compared, "compare-engines", c.compared, "comma-separated storage engines to measure side by side, each in its own cluster; "+
+		"all selects this program's durable engines; without --targets, the clusters are compact")
+	f.Lookup("compare-engines").DefValue = "" // the help would show "[]"
+	f.StringSliceVar(&c.Workloads, "workloads", c.Workloads, "workloads to run, in order; any of "+strings.Join(workloadNames(), ", "))
+	f.StringVar(&c.At, "at", c.At, "endpoints of --targets to connect to: all (round robin) or leader")
+	f.IntVar(&c.Conns, "conns", c.Conns, "number of gRPC connections")
+	f.IntVar(&c.Clients, "clients", c.Clients, "number of concurrent clients, which share the connections")
+	f.Float64Var(&c.Rate, "rate", c.Rate, "operations to start per second; 0 means no limit")
+	f.IntVar(&c.Total, "total", c.Total, "maximum number of operations per round; 0 runs until --duration has passed")
+	f.DurationVar(&c.Duration, "duration", c.Duration, "maximum duration of a round; 0 runs until --total operations have completed")
+	f.IntVar(&c.Rounds, "rounds", c.Rounds, "number of rounds of each workload; the median is reported")
+	f.BoolVar(&c.WarmUp, "warm-up", c.WarmUp, "run an unmeasured round first, in which the servers allocate their memory")
+	f.IntVar(&c.Keys, "keys", c.Keys, "number of keys that the read workloads use")
+	budget.SizeVar(f, &c.KeySize, "key-size", "size of a key, in bytes; at --endpoints, --prefix and the name of the run are added")
+	budget.SizeVar(f, &c.ValueSize, "value-size", "size of a value, in bytes")
+	f.IntVar(&c.Watchers, "watchers", c.Watchers, "number of watchers in the watch workloads")
+}
+
+// Validate reads the lists of targets and engines, and reports every violation at once.
+func (c *Config) Validate() error {
+	errs := []error{c.validate(), c.validateEngines(), oneOf("workloads", workloadNames(), c.Workloads...), oneOf("at", []string{atAll, atLeader}, c.At),
+		atLeast("members", c.Members, 1), positive("conns", c.Conns), positive("clients", c.Clients), positive("rounds", c.Rounds),
+		positive("keys", c.Keys), atLeast("key-size", c.KeySize, 8), atLeast("value-size", c.ValueSize, 16),
+		positive("watchers", c.Watchers), atLeast("rate", c.Rate, 0)}
+	if len(c.Endpoints) == 0 && len(c.Targets) == 0 {
+		errs = append(errs, errors.New("nothing to measure: set --endpoints to use a running cluster, or --targets to start clusters"))
+	}
+	if c.Total <= 0 && c.Duration <= 0 {
+		errs = append(errs, errors.New("--total and --duration are both 0: set at least one of them to limit a round"))
+	}
+	if c.Total <= 0 && slices.Contains(c.Workloads, "watch-past") {
+		errs = append(errs, errors.New("--total is 0: the workload watch-past needs the number of past events"))
+	}
+	return errors.Join(errs...)
+}
+
+// validateEngines completes the settings for --compare-engines, and refuses unknown engines. It requires c.Targets.
+// If another program serves the clusters, that program checks the names when it starts.
+func (c *Config) validateEngines() error {
+	var distinct []string
+	for _, name := range c.compared {
+		engines := []string{name}
+		if name == "all" {
+			engines = stored.DurableEngines()
+		}
+		for _, engine := range engines {
+			distinct = appendNew(distinct, engine)
+		}
+	}
+	c.compared = distinct
+	if len(c.compared) > 0 && len(c.Targets) == 0 {
+		c.Targets = []harness.Kind{harness.Compact}
+	}
+	if self, _ := os.Executable(); c.Quartet != self || !slices.ContainsFunc(c.Targets, harness.Kind.Quartet) {
+		return nil
+	}
+	known := append(stored.DurableEngines(), stored.EngineMemory)
+	mixed := strings.Fields(strings.ReplaceAll(c.Engine, ",", " "))
+	return errors.Join(oneOf("engine", known, mixed...), oneOf("compare-engines", append(known, "all"), c.compared...))
+}
+
+// clusters returns the options of every cluster to start. With --compare-engines, each target of Quartet has one cluster
+// for each engine.
+func (c *Config) clusters(bins *harness.Binaries) (all []harness.Options) {
+	for _, kind := range c.Targets {
+		opts := c.options(kind, bins)
+		if len(c.compared) == 0 || !kind.Quartet() {
+			all = append(all, opts)
+			continue
+		}
+		for _, engine := range c.compared {
+			opts.Engine = engine
+			all = append(all, opts)
+		}
+	}
+	return all
+}
+
+// checkClusters reads --targets, which must name only supported kinds, and checks --members.
+func (c *Clusters) checkClusters(membersMin int, supported ...harness.Kind) error {
+	err := c.validate()
+	if err == nil && len(c.Targets) == 0 {
+		err = errors.New("nothing to measure: set --targets to the clusters to start")
+	}
+	return errors.Join(err, oneOf("targets", supported, c.Targets...), atLeast("members", c.Members, membersMin))
+}
+
+func oneOf[S ~string](flag string, allowed []S, values ...S) (err error) {
+	for _, v := range values {
+		if !slices.Contains(allowed, v) {
+			err = errors.Join(err, fmt.Errorf("--%s %q: use one of %v", flag, v, allowed))
+		}
+	}
+	return err
+}
+
+func positive[N int | time.Duration](flag string, values ...N) error {
+	if len(values) > 0 && slices.Min(values) <= 0 {
+		return fmt.Errorf("--%s %v: must be greater than 0", flag, slices.Min(values))
+	}
+	return nil
+}
+
+func atLeast[N int | float64](flag string, value, least N) error {
+	if value < least {
+		return fmt.Errorf("--%s %v: must be at least %v", flag, value, least)
+	}
+	return nil
+}
