@@ -15,7 +15,7 @@ linters:
   exclusions:
     rules:
       # The file's directive for staticcheck gives the reason.
-      - path: (gatewayd/internal/listener/relay_conn|services/trust/revocations)\.go
+      - path: (gatewayd/internal/listener/relay_conn|services/lib/trust/revocations)\.go
         text: SA1019
 formatters:
   enable:

@@ -14,8 +14,8 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // abandon returns a stopped member with committed entries that the two running members have lost. With elections,

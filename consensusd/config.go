@@ -12,8 +12,8 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/budget"
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // Member is one row of the configured membership.

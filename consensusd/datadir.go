@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/bootstrap"
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
 // DirLayout describes the files in the data directory of consensusd.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // mayRejoin reports whether the member may join even if an operator has removed it.

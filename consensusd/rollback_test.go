@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // rolledBack returns a stopped single member whose store has "a", "b" and "c", and whose log has only "a".

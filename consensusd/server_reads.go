@@ -6,10 +6,10 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/pace"
-	"github.com/quartet-kv/quartet/services/receive"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/services/lib/pace"
+	"github.com/quartet-kv/quartet/services/lib/receive"
 )
 
 // readIndexes implements the ReadIndexes service.

@@ -5,7 +5,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // fit is the relation of a stopped member's log to its store. It decides which of the two an offline tool continues.

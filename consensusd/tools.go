@@ -17,8 +17,8 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/consensus"
-	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 // Recovered is what ForceNewCluster has made.

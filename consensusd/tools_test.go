@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // One of three that is left alone goes on with all that it has; the others are

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
-	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/lib/budget"
 )
 
 // FromBudget is the value of a size in Config that selects a share of the memory budget.

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
-	"github.com/quartet-kv/quartet/services/budget"
 	"github.com/quartet-kv/quartet/services/bus/nats"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // Command returns the command line of a separate gateway, which inherits the members' settings and enforces their guards.

@@ -25,9 +25,9 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/slowlog"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/diagnosis"
-	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/dial"
 )
 
 // Version is the etcd version whose API a gateway speaks, and StorageVersion

@@ -9,8 +9,8 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/server"
-	"github.com/quartet-kv/quartet/services/socket"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/socket"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // registeredSettings returns the settings and the guards for the gateway's registration. A guard without effect is off.

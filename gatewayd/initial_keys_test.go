@@ -15,9 +15,9 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/services/lib/version"
 	"github.com/quartet-kv/quartet/services/store"
-	"github.com/quartet-kv/quartet/services/version"
 )
 
 // startingCluster has the revision stale at any store, and current at a read index. It loses the outcome of a proposal.

@@ -16,9 +16,9 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
 	"github.com/quartet-kv/quartet/gatewayd/internal/health"
 	"github.com/quartet-kv/quartet/gatewayd/internal/server"
-	"github.com/quartet-kv/quartet/services/budget"
-	"github.com/quartet-kv/quartet/services/settings"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/settings"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // Validate implements daemon.Config. It reports every invalid setting, and reads the files of auth and of the initial keys.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // A gateway names no caller until it learns that auth is enabled. The stores must not take such a command for a daemon's.

@@ -3,7 +3,7 @@ package leased
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // Command is the daemon's command line.

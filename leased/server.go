@@ -11,11 +11,11 @@ import (
 
 	"github.com/quartet-kv/quartet/leased/internal/lessor"
 	"github.com/quartet-kv/quartet/proto/leasepb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/trace"
-	"github.com/quartet-kv/quartet/services/trust"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/trace"
+	"github.com/quartet-kv/quartet/services/lib/trust"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // Limits of the service.

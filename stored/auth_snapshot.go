@@ -3,7 +3,7 @@ package stored
 import (
 	"cmp"
 
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 

@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/stored"
 )
 

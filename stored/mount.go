@@ -3,7 +3,7 @@ package stored
 import (
 	"cmp"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 )
 

@@ -6,8 +6,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
 
-	"github.com/quartet-kv/quartet/services/filesys"
-	"github.com/quartet-kv/quartet/services/filesys/filesystest"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys/filesystest"
 	"github.com/quartet-kv/quartet/stored"
 )
 

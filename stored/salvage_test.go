@@ -12,9 +12,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"

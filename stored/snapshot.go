@@ -4,7 +4,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )

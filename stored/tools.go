@@ -7,9 +7,9 @@ import (
 	"log/slog"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	dirlayout "github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/progress"
+	dirlayout "github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"

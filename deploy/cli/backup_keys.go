@@ -8,7 +8,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 const (

@@ -21,9 +21,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/deploy/internal/balancer"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/keytext"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 const retryDelayDefault = time.Minute

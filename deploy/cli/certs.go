@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/quartet-kv/quartet/services/certs"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/certs"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // certsCommand returns the command that creates or renews the certificates of a cluster.

@@ -16,9 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/services/budget"
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 	"github.com/quartet-kv/quartet/stored"
 )
 

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // envLine matches a name and its double-quoted, single-quoted or plain value. It accepts more than Compose does, so

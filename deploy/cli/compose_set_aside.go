@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
 // composeSetAsideCommand serves deploy/docker/resize.sh, because the image has no shell.

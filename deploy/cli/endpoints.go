@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 const (

@@ -20,7 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/deploy/internal/undo"
-	"github.com/quartet-kv/quartet/services/keyfile"
+	"github.com/quartet-kv/quartet/services/lib/keyfile"
 )
 
 func keysCommand() *cobra.Command {

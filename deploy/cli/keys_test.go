@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/embedded"
-	"github.com/quartet-kv/quartet/services/keyfile"
+	"github.com/quartet-kv/quartet/services/lib/keyfile"
 )
 
 func writeKeys(t *testing.T, dir, text string) string {

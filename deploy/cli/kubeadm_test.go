@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 // kubeadmFlags are those of the static pod that kubeadm writes, in its order.

@@ -24,11 +24,11 @@ import (
 	"google.golang.org/grpc/encoding/gzip"
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/keytext"
-	"github.com/quartet-kv/quartet/services/settings"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // Main runs the command that os.Args names, and exits the process with the command's status.

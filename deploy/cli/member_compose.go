@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // composeMemberCommand is the entrypoint of the members in docker-compose.yml, so it also applies to an overridden command.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 func TestNextRemoval(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // TestMain makes the first call of SetDefaultLog, which must precede any use of gRPC. Some tests run servers in

@@ -17,7 +17,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // healthyCluster returns the overview of three members and one gateway. m1 leads, and is the primary lessor.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // findRivals marks the endpoints that have a second quorum within one history, as after the rollback of a disk.

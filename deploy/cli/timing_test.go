@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 func TestTimingFlagsTakeMillisecondsAndDurations(t *testing.T) {

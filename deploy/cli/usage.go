@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 const usageTimeout = 5 * time.Minute

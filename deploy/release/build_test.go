@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // TestRelease builds the release in two clones, which share Go's build cache. Each further platform

@@ -4,7 +4,7 @@
 export LC_ALL=C TZ=UTC
 umask 022
 
-release=$(sed -n 's/^var Release = "\(.*\)"$/\1/p' services/version/version.go)
+release=$(sed -n 's/^var Release = "\(.*\)"$/\1/p' services/lib/version/version.go)
 prefix=github.com/quartet-kv/quartet
 pin_module=deploy/cmd/quartet
 scratch=$(mktemp -d)

@@ -5,7 +5,7 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 const (

@@ -32,7 +32,7 @@ func TestInstallWithoutTags(t *testing.T) {
 	pinned := run(t, "git", "-C", checkout, "rev-parse", "HEAD")[:12]
 	run(t, "env", "GOPROXY=off", "TZ=Asia/Tokyo", checkout+"/deploy/release/pin.sh")
 	// The pin becomes stale, and the newest commit does not compile.
-	run(t, "sed", "-i", "$a broken", checkout+"/deploy/cli/main.go", checkout+"/services/version/version.go")
+	run(t, "sed", "-i", "$a broken", checkout+"/deploy/cli/main.go", checkout+"/services/lib/version/version.go")
 	run(t, "git", "-C", checkout, "commit", "--quiet", "--all", "--message", "change")
 	u := newUser(t, checkout)
 

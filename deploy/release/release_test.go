@@ -16,7 +16,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // waitTimeout limits the start and the stop of a server, and each request.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tags HEAD as the release that services/version names: deploy/release/tag.sh
+# Tags HEAD as the release that services/lib/version names: deploy/release/tag.sh
 #
 # Go needs a tag for each module. This script makes a child commit of HEAD in which the modules require each
 # other at the release's version, and puts the modules' tags on it. It changes no branch and no file of the
@@ -13,7 +13,7 @@ module_tags=($(printf "%s/$version\n" $(libraries) "$pin_module"))
 check_checkout
 newest=$(awk '/^## / { sub(/,$/, "", $2); print $2; exit }' CHANGELOG.md)
 [ "$newest" = "$release" ] ||
-  fail "CHANGELOG.md begins with \"$newest\", but services/version has $release; set both to the new version"
+  fail "CHANGELOG.md begins with \"$newest\", but services/lib/version has $release; set both to the new version"
 existing=$(git tag --list "$version" "${module_tags[@]}")
 [ -z "$existing" ] || fail "these tags exist already; choose a new version:" $existing
 [ -f ".ci/records/$(git rev-parse HEAD)/passed" ] || fail "this commit has not passed .ci/release in this checkout; run it"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // testRelease is newer than every real release.
@@ -67,7 +67,7 @@ func TestTagRefusesAnUnpreparedRelease(t *testing.T) {
 // The clone has a record that this commit has passed the release check.
 func prepareRelease(t *testing.T) (checkout string) {
 	checkout = clone(t)
-	source := checkout + "/services/version/version.go"
+	source := checkout + "/services/lib/version/version.go"
 	code := strings.Replace(string(read(t, source)), `Release = "`+version.Release, `Release = "`+testRelease, 1)
 	must(t, os.WriteFile(source, []byte(code), 0o644))
 	must(t, os.WriteFile(checkout+"/CHANGELOG.md", []byte("# Changelog\n\n## "+testRelease+"\n"), 0o644))

@@ -1977,7 +1977,7 @@ type Member struct {
 	// Log is the number that the member's log was given when it was made; 0 before
 	// the member has started. One that returns with another log has lost its own.
 	Log uint64 `protobuf:"varint,10,opt,name=log,proto3" json:"log,omitempty"`
-	// Protocol and release of the build that the member runs; see services/version.
+	// Protocol and release of the build that the member runs; see services/lib/version.
 	Protocol uint32 `protobuf:"varint,11,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	Release  string `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
 	// History is the history ID, the same in every row that has it. It is replicated in the

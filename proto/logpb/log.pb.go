@@ -405,7 +405,7 @@ type Batch struct {
 	// stores may forget them.
 	Acked    uint64     `protobuf:"varint,3,opt,name=acked,proto3" json:"acked,omitempty"`
 	Commands []*Command `protobuf:"bytes,4,rep,name=commands,proto3" json:"commands,omitempty"`
-	// Needs is the protocol (see services/version) that a store must know to apply
+	// Needs is the protocol (see services/lib/version) that a store must know to apply
 	// this; an older one stops here. 0: any.
 	Needs uint32 `protobuf:"varint,5,opt,name=needs,proto3" json:"needs,omitempty"`
 	// Leadership is the random ID of a leadership. It is the only field of the second entry of a term, and 0 elsewhere.
@@ -498,7 +498,7 @@ type Command struct {
 	// any auth revision; any other is the one that the token was made at.
 	User         string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
 	AuthRevision uint64 `protobuf:"varint,4,opt,name=auth_revision,json=authRevision,proto3" json:"auth_revision,omitempty"`
-	// Trace is the mark of a request that is followed; see services/trace. It means
+	// Trace is the mark of a request that is followed; see services/lib/trace. It means
 	// nothing to the state.
 	Trace         []byte `protobuf:"bytes,5,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields

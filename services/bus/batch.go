@@ -4,7 +4,7 @@ import (
 	"sort"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // ToPull returns the batch that a transport sends in place of b if b is too large. It has only the position of b,

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // QueueLimits bound a Queue. Zero limits take their defaults.

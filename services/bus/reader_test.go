@@ -17,9 +17,9 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/bustest"
 	"github.com/quartet-kv/quartet/services/bus/memory"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/invariant"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // sequence is the state of a Reader's Run. The goroutine that receives a batch also passes it to the Sink.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/lib/dial"
 )
 
 // Inquire asks the consensusd at a member's address why it has no usable log.

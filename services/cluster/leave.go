@@ -3,7 +3,7 @@ package cluster
 import (
 	"context"
 
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // AtLeader returns the context for a call at the member that leads. It ends, with

@@ -4,7 +4,7 @@ import (
 	"math"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // After the start of a member, its daemons follow only a leader that its consensusd follows too. They could reach other

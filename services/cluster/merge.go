@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // merge holds the last status of each address, and combines these statuses into a View.

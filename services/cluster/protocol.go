@@ -3,7 +3,7 @@ package cluster
 import (
 	"cmp"
 
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // OldestProtocol returns the lowest protocol version of this build, the members and their stores. A store counts with its

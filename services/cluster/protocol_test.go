@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 func TestOldestProtocol(t *testing.T) {

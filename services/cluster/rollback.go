@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // If the disks of a quorum are rolled back, the cluster keeps its history ID but loses committed entries. A daemon

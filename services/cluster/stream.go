@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // streamSilenceMax is how long a store may send nothing in the middle of a stream. A store with regular heartbeats is

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // View is the cluster as the Directory saw it at one moment. It is immutable;

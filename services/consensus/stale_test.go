@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quartet-kv/quartet/services/consensus"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // The zero position without an error would let any store serve the read.

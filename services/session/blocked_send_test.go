@@ -10,7 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/lib/dial"
 	"github.com/quartet-kv/quartet/services/session"
 )
 

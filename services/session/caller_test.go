@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // A store checks no permission for a command without an auth revision.

@@ -3,8 +3,8 @@ package session
 import (
 	"time"
 
-	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // Config is what a Session needs. Zero limits take their defaults.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
 	"github.com/quartet-kv/quartet/services/internal/fifo"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // verdict is what a batch of outcomes tells beside its answers.

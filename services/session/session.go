@@ -12,11 +12,11 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/trace"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/trace"
 )
 
 // Session proposes commands exactly once. Its methods are safe for concurrent
@@ -94,7 +94,7 @@ func (s *Session) Run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// Propose hands a command to the log, as the context's caller's (services/auth),
+// Propose hands a command to the log, as the context's caller's (services/lib/auth),
 // and waits for its outcome. It may be
 // called before Run. It neither loses a command nor applies it twice; it waits
 // through leader changes and dead stores for as long as ctx lasts. It keeps body

@@ -17,8 +17,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 	"github.com/quartet-kv/quartet/services/session"
 )
 

@@ -2,7 +2,7 @@ package store
 
 import (
 	"github.com/quartet-kv/quartet/services/internal/buffers"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 // ChunkPool recycles the memory of ScanChunk.Kvs and ReadResult.Body, which belongs to the receiver of the message.

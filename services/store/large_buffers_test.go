@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/budget"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // ReaderConfig says which store to read and how much to ask at a time. Zero

@@ -3,7 +3,7 @@ package main
 
 import (
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 func main() { daemon.Main(consensusd.Command()) }

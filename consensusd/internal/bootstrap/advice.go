@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/heal"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // Messages for operators that replace the texts of errs.ErrLogLost and errs.ErrMemberRemoved.

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // Dir is the data directory of consensusd. Its methods read and write the small files beside the log.

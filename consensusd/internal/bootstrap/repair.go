@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/raftlog"
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 )
 
 // A repaired log passes through these subdirectories, because the data directory may be a mount point, which

@@ -24,7 +24,7 @@ import (
 	"strings"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // MemberID is the id of a member with these peer URLs in a cluster that starts

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/heal"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
 )
 
 // healBug is a seeded bug. Most bugs disable a rule by falsifying the input that the rule reads.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // The restored log is long enough, but ends with entries that a later leader has replaced. A heartbeat would

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd/internal/memlog"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // A member that returns without its log may hear the leader before any peer has refused

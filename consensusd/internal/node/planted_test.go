@@ -13,7 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/consensusd/internal/memlog"
 	"github.com/quartet-kv/quartet/consensusd/internal/node"
-	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
 )
 
 // TestSimulationSeesWhatIsWrong does to members what nobody may, and expects each check

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 var errStopped = errs.ErrStopped
@@ -15,7 +15,7 @@ var errStopped = errs.ErrStopped
 // Propose appends the payloads to the log in order, or refuses all of them. It does not wait for the disk or
 // the network. The error is ErrNotLeader unless this member leads the given term, and ErrTooManyRequests if
 // the log may not grow. After an error, the caller must propose nothing more of the same stream. For traces,
-// see services/trace.
+// see services/lib/trace.
 func (n *Node) Propose(ctx context.Context, term uint64, payloads, traces [][]byte) (err error) {
 	if failed := n.do(ctx, func() { err = n.propose(term, payloads, traces) }); failed != nil {
 		return failed

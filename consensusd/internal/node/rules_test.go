@@ -12,9 +12,9 @@ import (
 	"github.com/quartet-kv/quartet/consensusd/internal/deliver"
 	"github.com/quartet-kv/quartet/consensusd/internal/membership"
 	"github.com/quartet-kv/quartet/proto/peerpb"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // sizedLog is a log on a disk with room for 1,600 bytes. Its last entry is too large to stay as a tail.

@@ -3,7 +3,7 @@ package node
 import (
 	"time"
 
-	"github.com/quartet-kv/quartet/services/trace"
+	"github.com/quartet-kv/quartet/services/lib/trace"
 )
 
 // traced are requests that are followed, from when they were proposed to when they were

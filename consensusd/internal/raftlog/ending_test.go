@@ -5,7 +5,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // sizelessFile fails to report its size.

@@ -4,7 +4,7 @@ import (
 	"log/slog"
 	"math"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // Options say where a log is and what bounds it. Zero values take the

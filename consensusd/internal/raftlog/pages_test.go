@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 const testPageBytes = 4096

@@ -4,8 +4,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/services/filesys"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 // ReportingFS returns the operating system's FS, with reads reported as a position among all files of

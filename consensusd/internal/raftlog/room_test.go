@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/raft/v3/raftpb"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // sharedDisk is a large disk of which other files leave only free bytes. It refuses to report a negative number.

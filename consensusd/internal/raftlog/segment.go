@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // segment is one file of the log. first and slots are guarded by Log.mu; the

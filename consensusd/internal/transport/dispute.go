@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // disputesMax limits the disputes that wait. Further ones are dropped, because the next refused stream repeats them.

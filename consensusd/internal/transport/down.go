@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 // inboundWaitMax is how long after a handshake a peer may take to open its own stream before a warning is logged.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/peerpb"
-	"github.com/quartet-kv/quartet/services/inproc"
+	"github.com/quartet-kv/quartet/services/lib/inproc"
 )
 
 func TestPeerThatCannotDialIsReported(t *testing.T) {

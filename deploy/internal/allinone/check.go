@@ -15,8 +15,8 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
-	"github.com/quartet-kv/quartet/services/socket"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/socket"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // CheckMember reports every reason why a member cannot start that is visible without opening its log and

@@ -8,7 +8,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/consensus"
-	"github.com/quartet-kv/quartet/services/socket"
+	"github.com/quartet-kv/quartet/services/lib/socket"
 	"github.com/quartet-kv/quartet/stored"
 )
 

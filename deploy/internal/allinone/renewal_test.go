@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 func (m *testMember) overview() *gatewaypb.Cluster {

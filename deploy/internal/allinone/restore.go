@@ -2,7 +2,7 @@ package allinone
 
 import (
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // RestoreDir returns the directory in which the store and the log of an empty member can be prepared while the

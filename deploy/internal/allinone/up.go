@@ -15,9 +15,9 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/memory"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/inproc"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/inproc"
 )
 
 // UpConfig of a whole cluster in this process.

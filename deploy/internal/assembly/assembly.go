@@ -23,9 +23,9 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/stored"
 )
 

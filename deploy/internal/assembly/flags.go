@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // OfferFlags adds the named flags to fs as the daemons declare them, unless fs already has them. The result returns

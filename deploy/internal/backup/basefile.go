@@ -12,7 +12,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 const copyBufferBytes = 256 << 10

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // A buffer is full at either limit, and the batch that fills it may exceed the limits. The writer holds one buffer and

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // chainWriter extends one chain. Three goroutines read the stream, upload the changes, and take bases.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 // RestoreAuth follows Restore, and makes the users and roles no older than the restored keys. Unless the base has such

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // A costly step takes a snapshot or transfers a base. The pause after each failure doubles between these limits.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 // verifyAttempts bounds how often a chain is read again because the writer pruned it during the verification.

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
 
-	"github.com/quartet-kv/quartet/services/socket"
+	"github.com/quartet-kv/quartet/services/lib/socket"
 )
 
 const (

@@ -36,7 +36,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
-	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 // load is what a workload needs to know.

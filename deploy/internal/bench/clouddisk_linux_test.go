@@ -16,8 +16,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/machines"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 var cloudTargets = flag.String("cloud-targets", "etcd37,compact,split", "comma-separated targets of TestCloudDisks")

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // The name of a process that addFront starts, or of a split cluster's gateway, is one of these prefixes and a number.

@@ -14,7 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quartet-kv/quartet/deploy/internal/pods"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 const (

@@ -26,7 +26,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
 

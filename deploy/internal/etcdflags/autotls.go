@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 // DiscardIncompleteCertificates removes the files of --auto-tls and --peer-auto-tls if a crash interrupted their

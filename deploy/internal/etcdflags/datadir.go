@@ -13,7 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
 const (

@@ -23,9 +23,9 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/services/keytext"
-	"github.com/quartet-kv/quartet/services/settings"
-	"github.com/quartet-kv/quartet/services/trace"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
+	"github.com/quartet-kv/quartet/services/lib/trace"
 )
 
 // Config is what `quartet member` uses of etcd's flags.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // fileKeys are the keys of etcd's configuration file that are not the name of

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/quartet-kv/quartet/deploy/internal/logoutput"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // Logs holds the log settings other than Config.LogLevel.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"github.com/quartet-kv/quartet/services/budget"
-	"github.com/quartet-kv/quartet/services/settings"
+	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // UsageError reports a command line that cannot be parsed. etcd exits with status 2 for it.

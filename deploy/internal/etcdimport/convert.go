@@ -7,7 +7,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
 

@@ -17,7 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/importpb"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // epoch is the epoch of a restored cluster. An empty store needs a state transfer before it follows such a log.

@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored"
 )
 

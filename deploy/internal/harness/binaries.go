@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
 )
 
 // ErrUnavailable is returned by Binaries.Of when the program for a kind cannot

@@ -12,7 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 func TestDecide(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
-	"github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // etcd's files receive no writes after an import, so they must not stay where etcd and backup scripts find them. They

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // startedMember returns a member that has run with the directories "data" and "wal". A shell script then runs in their parent.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 func must(t *testing.T, err error) {

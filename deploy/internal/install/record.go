@@ -14,7 +14,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/proto/importpb"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // RecordName is the file that holds the Record.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // Reserve creates a command's work directory in each target, so that no server starts empty there if the command fails.

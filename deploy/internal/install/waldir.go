@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // With --wal-dir, the Raft log is in that directory's entry LogDir, and the data directory's LogDir is a symbolic link to

@@ -4,8 +4,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 func TestCommandDoesNotCommitAPart(t *testing.T) {

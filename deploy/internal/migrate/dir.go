@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // snapshotEntry is the downloaded snapshot in the work directory.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
 func TestDirectoryWithOtherFilesIsRefused(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 // downloadsMax limits the downloads of one snapshot. Waiting for an unavailable source does not count.

@@ -15,7 +15,7 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // imageCAs holds the public CAs in Quartet's container image. The file is outside Go's search path, so that a member

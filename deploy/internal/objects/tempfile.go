@@ -7,7 +7,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 )
 
 // tempPrefix begins the name of a temporary file. Temporary files are in the root, and their writers hold a lock on

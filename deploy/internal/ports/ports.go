@@ -15,7 +15,7 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 )
 
 // The ports that are given out, and how many a process holds.

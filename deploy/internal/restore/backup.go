@@ -10,7 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
 

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/quartet-kv/quartet/services/certs"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/certs"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // Config of a split cluster.

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 )
 
 // TableName is the file in the data directory that lists the processes.

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/services/keyfile"
+	"github.com/quartet-kv/quartet/services/lib/keyfile"
 )
 
 // exportChunkBytes is the output that Export collects for one write.

@@ -17,7 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/embedded"
-	"github.com/quartet-kv/quartet/services/keyfile"
+	"github.com/quartet-kv/quartet/services/lib/keyfile"
 )
 
 // fixture is a cluster with an ordinary client, and one whose transactions a test can disturb.

@@ -1,6 +1,6 @@
 # Alerts with the severity "page" need immediate attention; those with "ticket" or "warning" can wait for working hours.
 # The annotation "action" of each alert gives the remedy. An alert for the condition of a finding has the severity and the
-# remedy of that finding in services/diagnosis/catalogue.go.
+# remedy of that finding in services/lib/diagnosis/catalogue.go.
 # Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
 # `quartet member` processes or the gateways of `quartet up`. In a job whose name contains "etcd", a target is such a
 # member, unless its label "daemon" names a separate daemon.

@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 type rule struct {
@@ -54,7 +54,7 @@ func TestAlertsHaveTheSeverityAndRemedyOfTheirFindings(t *testing.T) {
 
 const findingsIntro = `# Findings
 
-<!-- Generated from services/diagnosis/catalogue.go by: %s -->
+<!-- Generated from services/lib/diagnosis/catalogue.go by: %s -->
 
 This page lists every [finding](../monitoring.md#findings). ~quartet status -w json~ has its name, and the field ~kind~,
 which is also a label of ~quartet_gatewayd_findings~. A finding that *impairs* the cluster prevents the

@@ -17,8 +17,8 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 )
 
 // Each file gets a second certificate that ends tomorrow. Handshakes ignore it, because no chain needs it.

@@ -18,7 +18,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 // authority signs certificates in a directory of the test.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
 func TestNoMemberStartsEmptyAfterAFailedRestore(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	daemons "github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/version"
+	daemons "github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // otherHistory is part of the message that a daemon logs when it meets a different history.

@@ -20,7 +20,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
-	"github.com/quartet-kv/quartet/services/keyfile"
+	"github.com/quartet-kv/quartet/services/lib/keyfile"
 )
 
 // quartetKeys runs "quartet keys" against a target, which may be etcd, and returns its standard output.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // TestWatchersOfARestartedGatewayShareHistory: all come back at once, each gets what it has

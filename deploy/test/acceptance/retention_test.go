@@ -12,7 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // TestDeleteOfAnySizeReachesItsWatcherDespiteACompaction has a size on each side of every limit on the path of the events.

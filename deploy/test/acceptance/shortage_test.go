@@ -19,7 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // floodStreamsMax is several times what a budget of 128 MiB holds.

@@ -8,14 +8,14 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // buildWithProtocol builds the working tree as a release that has the given protocol version and
 // accepts peers from the version oldest on.
 func buildWithProtocol(t *testing.T, release string, protocol, oldest uint32) string {
 	t.Helper()
-	const pkg = "github.com/quartet-kv/quartet/services/version."
+	const pkg = "github.com/quartet-kv/quartet/services/lib/version."
 	b := harness.NewBinaries(t.TempDir())
 	b.Quartet = "" // ignore a prebuilt program
 	b.Variables = []string{pkg + "Release=" + release, fmt.Sprint(pkg, "protocol=", protocol), fmt.Sprint(pkg, "oldest=", oldest)}

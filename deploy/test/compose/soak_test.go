@@ -19,7 +19,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/deploy/test/workload"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 var soakFor = flag.Duration("soak", 30*time.Minute, "how long TestSoak loads the cluster; below 30m, the warm-up is too short")

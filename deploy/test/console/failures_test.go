@@ -19,7 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // failure has a pattern for each report, which must match while the process is dead or frozen.

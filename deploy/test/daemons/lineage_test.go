@@ -6,8 +6,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 func TestStoreRefusesACallerThatFollowsAnotherLeadership(t *testing.T) {

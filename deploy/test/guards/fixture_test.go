@@ -18,9 +18,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/gatewayd"
-	"github.com/quartet-kv/quartet/services/certs"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/lib/certs"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/dial"
 )
 
 const (

@@ -2,6 +2,7 @@
 // Check on the whole repository. The rules are:
 //
 //   - Imports between modules follow the order proto, services, daemons, deploy. No daemon imports another.
+//   - The libraries in services/lib and services/internal import no contract or client of services.
 //   - No package of stored imports a higher layer, except in tests.
 //   - Every package has a package comment. Core packages need a detailed one.
 //   - No file is longer than fileLinesMax lines, unless it is generated.
@@ -44,6 +45,11 @@ var edges = map[string][]string{
 	"deploy":     {"proto", "services", "consensusd", "stored", "leased", "gatewayd"},
 }
 
+// isLibrary reports whether a file or a package belongs to the shared libraries.
+func isLibrary(path string) bool {
+	return strings.HasPrefix(path, "services/lib/") || strings.HasPrefix(path, "services/internal/")
+}
+
 // storedLayers lists the folders of stored and stored/internal by layer, from the bottom up. All other packages of
 // stored belong to the top layer, serving.
 var storedLayers = [][]string{
@@ -66,7 +72,7 @@ func storedLayer(path string) int {
 // core packages are those whose comment must explain promise, stages,
 // invariants and ownership.
 var core = []string{
-	"services/inproc", "services/session", "services/bus", "services/consensus", "services/store", "services/lease", "services/keyspace",
+	"services/lib/inproc", "services/session", "services/bus", "services/consensus", "services/store", "services/lease", "services/lib/keyspace",
 	"consensusd/internal/node", "consensusd/internal/raftlog",
 	"stored/engine", "stored/internal/apply",
 	"leased/internal/lessor", "gatewayd/internal/watch", "gatewayd/internal/cache",
@@ -168,7 +174,7 @@ func (t *tree) file(path string) error {
 	return nil
 }
 
-// imports reports each import that edges or storedLayers forbids.
+// imports reports each import that breaks the order of the modules, of the layers of stored, or of services and its libraries.
 func (t *tree) imports(path string, f *ast.File) {
 	module, _, _ := strings.Cut(t.rel(path), "/")
 	allowed, ok := edges[module]
@@ -183,6 +189,9 @@ func (t *tree) imports(path string, f *ast.File) {
 		other, _, _ := strings.Cut(target, "/")
 		if other == "stored" && storedLayer(target) > storedLayer(t.rel(path)) && !strings.HasSuffix(path, "_test.go") {
 			t.report(path, "%s is in a higher layer (see storedLayers in deploy/test/lint)", target)
+		}
+		if other == "services" && isLibrary(t.rel(path)) && !isLibrary(target) {
+			t.report(path, "a library may not import %s", target)
 		}
 		if other != module && !slices.Contains(allowed, other) {
 			t.report(path, "%s may not import %s (imports run proto ← services ← daemons ← deploy)", module, other)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 // target is a kind of server under test.

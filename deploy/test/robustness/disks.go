@@ -13,7 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/test/machines"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/lib/dial"
 )
 
 const (

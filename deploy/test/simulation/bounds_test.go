@@ -6,9 +6,9 @@ import (
 
 // These variables are limits of the daemons. They are not exported, because no user may change them.
 var (
-	//go:linkname leadershipsMax github.com/quartet-kv/quartet/services/logid.leadershipsMax
+	//go:linkname leadershipsMax github.com/quartet-kv/quartet/services/lib/logid.leadershipsMax
 	leadershipsMax int
-	//go:linkname statedMax github.com/quartet-kv/quartet/services/logid.statedMax
+	//go:linkname statedMax github.com/quartet-kv/quartet/services/lib/logid.statedMax
 	statedMax int
 	//go:linkname disputesMax github.com/quartet-kv/quartet/consensusd/internal/transport.disputesMax
 	disputesMax int
@@ -20,7 +20,7 @@ var (
 	writebackBytes int64
 	//go:linkname previewChangesMax github.com/quartet-kv/quartet/stored/internal/leasefeed.previewChangesMax
 	previewChangesMax int
-	//go:linkname shareBytesMax github.com/quartet-kv/quartet/services/keyspace.shareBytesMax
+	//go:linkname shareBytesMax github.com/quartet-kv/quartet/services/lib/keyspace.shareBytesMax
 	shareBytesMax int64
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/filesys"
-	"github.com/quartet-kv/quartet/services/filesys/filesystest"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys/filesystest"
 )
 
 func healthyDisk(t *testing.T) *disk {

@@ -9,8 +9,8 @@ import (
 	"syscall"
 
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // harm is a set of things that have happened to a member. It decides which repairs and exits are explained.

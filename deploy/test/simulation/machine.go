@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/test/workload"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // retryPause is the time between two attempts of the operator.

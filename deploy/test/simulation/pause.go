@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // pause imitates SIGSTOP, because goroutines cannot be stopped. The process exchanges no bytes, finishes no sync, and

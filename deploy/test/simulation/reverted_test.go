@@ -30,16 +30,16 @@ var reverts = []struct {
 		{"consensusd/internal/node/ready.go", "case m.GetType() == raftpb.MsgVote:", "case false:"},
 	}, "consensusd/internal/node", "TestCandidateWaitsForItsDisk"},
 	{"abandoned-store-serves", `Theme:rollbacks`, `had been seen|not linearizable|was acknowledged|as its change|ended after revision|has abandoned`, []edit{
-		{"services/logid/logid.go", "cmp.Compare(id.Term, o.Term), ", ""},
-		{"services/logid/logid.go", "id.Term >= o.Term && ", ""},
-		{"services/logid/logid.go", "id.Term == o.Term && sameLeader", "true || sameLeader"},
-		{"services/logid/lineage.go", "prefix, shorter, longer := Same, l, o", "prefix, shorter, longer := Same, l, o; if true { return Same }"},
+		{"services/lib/logid/logid.go", "cmp.Compare(id.Term, o.Term), ", ""},
+		{"services/lib/logid/logid.go", "id.Term >= o.Term && ", ""},
+		{"services/lib/logid/logid.go", "id.Term == o.Term && sameLeader", "true || sameLeader"},
+		{"services/lib/logid/lineage.go", "prefix, shorter, longer := Same, l, o", "prefix, shorter, longer := Same, l, o; if true { return Same }"},
 		{"stored/run.go", "start.Unconfirmed = true", ""},
 		{"stored/server.go", "return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[T]) error {",
 			"return serve(s, g, call); return serve(s, g, func(in *instance, g grpc.ServerStreamingServer[T]) error {"},
 		{"consensusd/instance.go", "v.Fed(start)", "false"},
 		{"consensusd/internal/deliver/hub.go", "if h.ReadIndex == nil {", "if true {"},
-	}, "services/logid", "TestCompareAgreesWithTheEntries"},
+	}, "services/lib/logid", "TestCompareAgreesWithTheEntries"},
 	{"second-cluster", plainSeeds, `without the cluster's data|acknowledged after the loss|another history`, []edit{
 		{"consensusd/recovery.go", "JoinOnly: c.cfg.Join, ", ""},
 		{"consensusd/internal/heal/judge.go", "case formedBeside(local, peer):", "case false:"},
@@ -65,7 +65,7 @@ var reverts = []struct {
 		{"consensusd/tools.go", "return f, ErrIncomplete", "return f, nil"},
 	}, "consensusd", "TestForcedRecoveryNeedsCompleteData"},
 	{"restored-store-accepts-any-log", `Theme:mistakes.*LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []edit{
-		{"services/logid/origin.go", "return History{Epoch: o.Epoch,", "return false && History{Epoch: o.Epoch,"},
+		{"services/lib/logid/origin.go", "return History{Epoch: o.Epoch,", "return false && History{Epoch: o.Epoch,"},
 		{"stored/internal/apply/machine.go", "if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch)", "if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch)"},
 	}, "consensusd", "TestLogThatBeganEmptyRefusesRestoredStores"},
 	{"log-fills-its-disk", `Theme:mistakes.*LogLagBytes:536870912.*LogDiskBytes:1.*LogBytesMax:0`, `has ended: .*no space left`, []edit{

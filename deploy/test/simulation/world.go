@@ -21,7 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/bustest"
 	"github.com/quartet-kv/quartet/services/bus/memory"
-	"github.com/quartet-kv/quartet/services/dial"
+	"github.com/quartet-kv/quartet/services/lib/dial"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
-	"github.com/quartet-kv/quartet/services/datadir"
+	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
 // obeyFileModes makes file modes apply to the processes that the calling goroutine starts, even if it runs as root.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 // site is a directory with the files of `quartet certs` and an empty revocation list. In its command lines, ADDR0 to

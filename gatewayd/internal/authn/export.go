@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // Export implements gatewaypb.UsersServer.

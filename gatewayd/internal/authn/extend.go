@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // A gateway periodically reports the tokens that it has extended to all stores. A gateway that gets

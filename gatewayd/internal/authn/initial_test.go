@@ -13,7 +13,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 func TestInitialPasswordOfAClusterWithAuth(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // PresumeCaller authenticates the caller of a write or a linearizable read without a confirmation of the copy. The request

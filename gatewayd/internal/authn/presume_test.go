@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // write authenticates a caller as the KV service does for a write, and checks the caller as a store does.

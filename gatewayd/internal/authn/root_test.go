@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/authpb"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 var errNameTooLong = status.Errorf(codes.InvalidArgument, "quartet: a user or role name must not exceed %d bytes", auth.NameBytesMax)

@@ -4,7 +4,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 const (

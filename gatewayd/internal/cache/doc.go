@@ -1,6 +1,6 @@
 // Package cache serves reads from a gateway's memory. It keeps the keys and ranges that clients read, and the change feed
 // keeps them current. It serves a serializable read at once, and a linearizable read when it has reached the read index.
-// It evaluates ranges with the same code as a store (services/kv).
+// It evaluates ranges with the same code as a store (services/lib/kv).
 //
 // # Contents
 //

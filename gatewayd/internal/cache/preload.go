@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // preloadEvery is the time between two checks whether all keys fit again. preloadRetryPause follows a failure.

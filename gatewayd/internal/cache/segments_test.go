@@ -6,8 +6,8 @@ import (
 	"testing"
 	"weak"
 
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 // TestRemovedSegmentsFreeTheirValues removes segments from trees that have split their nodes, and that are still in use.

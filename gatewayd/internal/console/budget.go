@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // admissionDelayMax limits the wait of a request for its turn and its slot. The page waits 3 s longer than a request's timeout.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // Samples are kept for an hour. The first come faster, so that plots have a line soon

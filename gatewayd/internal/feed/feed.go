@@ -15,7 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus/follow"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // Consumers receive the change feed.

@@ -12,10 +12,10 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/receive"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/services/lib/receive"
 )
 
 // returnInterval is how often a gateway that follows a remote store considers a change.

@@ -9,8 +9,8 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/inproc"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/inproc"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // learner is a consensusd whose Raft role is learner.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // DetectRollback returns cluster.ErrReplaced if the gateway has returned a revision which the cluster has lost, for example

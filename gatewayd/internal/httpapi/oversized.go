@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // errMessageTooLarge begins gRPC's error for a message above the server's limit.

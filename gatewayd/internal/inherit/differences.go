@@ -9,7 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 const (

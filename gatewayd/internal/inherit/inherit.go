@@ -32,8 +32,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // Flags are inherited and compared.

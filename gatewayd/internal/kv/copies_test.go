@@ -6,7 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // A store of an older release would stop at a TXN_V3.

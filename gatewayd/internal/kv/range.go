@@ -13,8 +13,8 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
-	"github.com/quartet-kv/quartet/services/auth"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 func TestReadIndexConfirmsTheCallersEpochAndRaisesTheTerm(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/lease"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

@@ -20,8 +20,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
-	"github.com/quartet-kv/quartet/services/certs"
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/certs"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
 // certificate returns a server's side and a client's side.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // AutoPromote is the key of a call's metadata that makes MemberAdd add a learner

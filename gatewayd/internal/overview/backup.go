@@ -5,7 +5,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // addBackup reports the age of the backup. recordStatus in deploy/internal/backup defines the file's format.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // expiryNotice is how long a certificate is reported before it expires, as in the alert QuartetCertificateExpires.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // daemons returns the state of each daemon of m. commit is the highest commit index of all members.

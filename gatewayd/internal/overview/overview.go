@@ -23,12 +23,12 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/diagnosis"
-	"github.com/quartet-kv/quartet/services/keytext"
-	"github.com/quartet-kv/quartet/services/logid"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 const (

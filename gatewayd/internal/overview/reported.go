@@ -9,7 +9,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // addReported adds what the processes have found themselves. An unreachable address gets one finding, from one of the daemons.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/diagnosis"
-	"github.com/quartet-kv/quartet/services/keytext"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 // trouble returns the worst problem of a member that has started, and the kind of its finding. It names each daemon that does not

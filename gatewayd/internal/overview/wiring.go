@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // addWiring reports the separate stores and lessors that do not serve the member under which they are listed.

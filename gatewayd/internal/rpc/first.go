@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

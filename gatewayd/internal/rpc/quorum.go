@@ -13,8 +13,8 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
-	"github.com/quartet-kv/quartet/services/clock"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

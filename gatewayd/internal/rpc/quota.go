@@ -11,9 +11,9 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/clock"
-	"github.com/quartet-kv/quartet/services/commands"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/commands"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/store"
 )
 

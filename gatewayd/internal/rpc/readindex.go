@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // ReadIndexer returns the log position that a store must have applied to serve a linearizable read.

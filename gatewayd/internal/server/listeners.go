@@ -14,9 +14,9 @@ import (
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/flow"
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
-	"github.com/quartet-kv/quartet/services/daemon"
-	"github.com/quartet-kv/quartet/services/socket"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/socket"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // ListenConfig describes the addresses of a gateway. ParseAddress defines their format.

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // TestSlowClientsAreSentAway checks the timeouts of the gRPC handshake and of the HTTP server for metrics and the console.

@@ -1,6 +1,6 @@
 package watch
 
-import "github.com/quartet-kv/quartet/services/invariant"
+import "github.com/quartet-kv/quartet/services/lib/invariant"
 
 // checkedWatchersMax bounds what check walks after every step of the hub.
 const checkedWatchersMax = 200

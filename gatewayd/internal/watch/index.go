@@ -3,7 +3,7 @@ package watch
 import (
 	"go.etcd.io/etcd/pkg/v3/adt"
 
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 // hull returns the least span that covers two spans.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 // countEvents attributes events to the watched range. It is for responses whose events may have different keys.

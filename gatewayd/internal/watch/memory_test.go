@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 func entryOf(revision int64, valueBytes int) *entry {

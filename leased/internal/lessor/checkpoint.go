@@ -6,7 +6,7 @@ import (
 
 	"github.com/quartet-kv/quartet/leased/internal/expiry"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // The next primary counts a lease's time from its checkpoint, or anew if it has none. So that

@@ -9,8 +9,8 @@ import (
 	"github.com/quartet-kv/quartet/services/bus/bustest"
 	"github.com/quartet-kv/quartet/services/bus/follow"
 	"github.com/quartet-kv/quartet/services/bus/memory"
-	"github.com/quartet-kv/quartet/services/inproc"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/inproc"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // followed is a store of which nothing but Follow works.

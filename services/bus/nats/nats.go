@@ -33,8 +33,8 @@ import (
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/internal/batchwire"
-	"github.com/quartet-kv/quartet/services/socket"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/socket"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // Limits of a connection.

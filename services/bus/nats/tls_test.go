@@ -13,7 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus/bustest"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/bus/natsserver"
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 func TestOnlyStoresPublishAndOnlyGatewaysListen(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/pace"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/pace"
 )
 
 func (s *suite) observeAnswersAtOnce() {

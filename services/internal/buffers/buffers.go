@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
 )
 
 const (

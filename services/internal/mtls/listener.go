@@ -12,9 +12,9 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/services/dial"
-	"github.com/quartet-kv/quartet/services/socket"
-	"github.com/quartet-kv/quartet/services/trust"
+	"github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/socket"
+	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
 // HandshakeTimeout closes silent connections, which count against the connection limit.

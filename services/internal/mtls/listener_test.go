@@ -19,7 +19,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 func must(t *testing.T, err error) {

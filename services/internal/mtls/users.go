@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/quartet-kv/quartet/services/certs"
+	"github.com/quartet-kv/quartet/services/lib/certs"
 )
 
 // serverNames are the common names that `quartet certs` gives to servers. An operator who allows one of them means

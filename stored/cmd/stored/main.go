@@ -2,7 +2,7 @@
 package main
 
 import (
-	"github.com/quartet-kv/quartet/services/daemon"
+	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/stored"
 )
 

@@ -10,8 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )

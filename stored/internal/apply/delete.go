@@ -7,8 +7,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 // walk calls each with some existing keys in order, until each returns false. It can be repeated. The items

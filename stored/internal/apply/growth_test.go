@@ -15,8 +15,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/version"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )
 
@@ -242,7 +242,7 @@ func TestWorkOfATransactionGrowsLinearly(t *testing.T) {
 	const growthMax = 22
 	const small = 400
 	const counted = ".,../mvcc,../rowstore,github.com/tidwall/btree," +
-		"github.com/quartet-kv/quartet/services/keyspace,github.com/quartet-kv/quartet/services/kv"
+		"github.com/quartet-kv/quartet/services/lib/keyspace,github.com/quartet-kv/quartet/services/lib/kv"
 	program := filepath.Join(t.TempDir(), "counting.test")
 	execute(t, "go", "test", "-c", "-vet=off", "-covermode=count", "-coverpkg="+counted, "-o", program)
 	for _, name := range slices.Sorted(maps.Keys(mixes)) {

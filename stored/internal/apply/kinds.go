@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/commands"
+	"github.com/quartet-kv/quartet/services/lib/commands"
 )
 
 var errUnknownCommand = errors.New("quartet: unknown command")

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 func TestEveryKindHasACompleteRow(t *testing.T) {

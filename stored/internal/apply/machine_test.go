@@ -15,8 +15,8 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 )

@@ -14,8 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/version"
+	"github.com/quartet-kv/quartet/services/lib/kv"
+	"github.com/quartet-kv/quartet/services/lib/version"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 )
 

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 // firstKeys is a source that has the first key of each range. Its reads end with err.

@@ -7,8 +7,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"

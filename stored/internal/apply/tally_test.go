@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/kv"
+	"github.com/quartet-kv/quartet/services/lib/kv"
 )
 
 func TestTallyCountsCorrectlyWithAnyBorders(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 func TestFirstKeyOfAnEpochStays(t *testing.T) {

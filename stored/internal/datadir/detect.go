@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	dirlayout "github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/filesys"
+	dirlayout "github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	dirlayout "github.com/quartet-kv/quartet/services/datadir"
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/filesys"
+	dirlayout "github.com/quartet-kv/quartet/services/lib/datadir"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )

@@ -7,8 +7,8 @@ import (
 	"hash/crc32"
 	"os"
 
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // FenceNote records why a store is fenced. It survives restarts.

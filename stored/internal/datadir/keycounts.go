@@ -8,9 +8,9 @@ import (
 	"os"
 	"slices"
 
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/filesys"
-	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 

@@ -6,7 +6,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/quartet-kv/quartet/services/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 

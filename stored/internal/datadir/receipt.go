@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // receiptName is a file in the store's directory. It holds the four numbers of a consensuspb.Receipt,

@@ -3,7 +3,7 @@ package datadir
 import (
 	"errors"
 
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 	"github.com/quartet-kv/quartet/stored/internal/segment"

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/errs"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/stored/internal/checked"
 )
 

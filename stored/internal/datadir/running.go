@@ -3,8 +3,8 @@ package datadir
 import (
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // runningName is an empty file in the store's directory. It exists while the store runs, and stays after a kill.

@@ -3,7 +3,7 @@ package engine
 import (
 	"errors"
 
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 	public "github.com/quartet-kv/quartet/stored/engine"
 )
 

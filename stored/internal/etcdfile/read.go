@@ -18,10 +18,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 
-	"github.com/quartet-kv/quartet/services/auth"
-	"github.com/quartet-kv/quartet/services/keyspace"
-	"github.com/quartet-kv/quartet/services/kv"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/auth"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/kv"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 )
 
 // secretLabel separates the placeholder key from other hashes of the same data.

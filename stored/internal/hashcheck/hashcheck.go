@@ -25,7 +25,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // ErrDiverged is returned by Run for a store that a majority contradicts.

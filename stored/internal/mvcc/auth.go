@@ -2,7 +2,7 @@ package mvcc
 
 import (
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 // authChangesBytesMax limits the recent changes of users and roles that a store keeps, about 1,500 small ones.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/logpb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 func TestRecentAuthChangesAreCompleteOrAbsent(t *testing.T) {

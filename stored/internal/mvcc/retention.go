@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // Limits of a Retention.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 func TestWaitNeedsThePositionAndTheRevision(t *testing.T) {

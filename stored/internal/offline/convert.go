@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 

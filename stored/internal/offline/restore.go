@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 )

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"os"
 
-	"github.com/quartet-kv/quartet/services/durable"
-	"github.com/quartet-kv/quartet/services/progress"
+	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"

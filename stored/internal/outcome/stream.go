@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // stream is one reader of one session's outcomes.

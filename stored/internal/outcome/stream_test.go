@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/errs"
+	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 type recordingStream struct {

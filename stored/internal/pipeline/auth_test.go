@@ -10,7 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/buspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/auth"
+	"github.com/quartet-kv/quartet/services/lib/auth"
 	"github.com/quartet-kv/quartet/stored/internal/publish"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
 )

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/invariant"
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // batchOverheadBytes is what a batch costs beside its events.

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/storepb"
-	memory "github.com/quartet-kv/quartet/services/budget"
+	memory "github.com/quartet-kv/quartet/services/lib/budget"
 )
 
 const (

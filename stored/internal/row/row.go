@@ -7,7 +7,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // Prefixes of the kinds of rows. The byte after each is the end of the kind's

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"github.com/quartet-kv/quartet/services/invariant"
+	"github.com/quartet-kv/quartet/services/lib/invariant"
 )
 
 const (

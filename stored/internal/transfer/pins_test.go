@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/services/clock"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 

@@ -52,7 +52,7 @@ import (
 
 	"github.com/dgraph-io/badger/v4"
 
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/lib/budget"
 	public "github.com/quartet-kv/quartet/stored/engine"
 )
 

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/quartet-kv/quartet/services/durable"
+	"github.com/quartet-kv/quartet/services/lib/durable"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/services/budget"
+	"github.com/quartet-kv/quartet/services/lib/budget"
 	public "github.com/quartet-kv/quartet/stored/engine"
 )
 

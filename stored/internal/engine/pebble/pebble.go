@@ -37,7 +37,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/services/logid"
+	"github.com/quartet-kv/quartet/services/lib/logid"
 	public "github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )

@@ -3,7 +3,7 @@ package pebble
 import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/quartet-kv/quartet/services/filesys"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 )
 
 // measuredFS reports unlimited space for a mount without a size. Pebble would log an error after each removal of a file.
