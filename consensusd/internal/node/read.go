@@ -13,7 +13,6 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/errs"
 	"github.com/quartet-kv/quartet/services/lib/logid"
 	"github.com/quartet-kv/quartet/services/lib/pace"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // The package comment explains why the read indexes of this file are safe.
@@ -207,7 +206,7 @@ func (n *Node) onReadState(rs raft.ReadState) {
 	}
 	rounds, requests := 0, 0
 	for _, round := range r.inFlight {
-		if round.first > attempt && !planted.LaterRoundsAnswered.Has() {
+		if round.first > attempt {
 			break
 		}
 		rounds++

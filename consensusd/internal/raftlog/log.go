@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/services/lib/filesys"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // Log is the durable log of one member. It is a raft.Storage.
@@ -296,7 +295,7 @@ func (l *Log) write(sync bool) error {
 	wrote := time.Now()
 	l.w.pos += int64(len(b))
 	var syncTook time.Duration
-	if sync && !planted.SkippedSync.Has() {
+	if sync {
 		if err := s.file.SyncData(); err != nil {
 			return l.fail("sync", s.path, err)
 		}

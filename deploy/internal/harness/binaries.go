@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 
@@ -45,8 +44,8 @@ type Binaries struct {
 	// Fetch lets builds of etcd's own code download its modules. Without it what is
 	// not in the module cache is unavailable.
 	Fetch bool
-	// Tags to build Quartet with, and variables to set (as -X of Go's linker).
-	Tags, Variables []string
+	// Variables to set in Quartet, as -X of Go's linker takes them.
+	Variables []string
 	// Overlay to build Quartet with: a file as Go's -overlay takes it.
 	Overlay string
 
@@ -147,7 +146,7 @@ func (b *Binaries) buildQuartet(ctx context.Context) (string, error) {
 	if raceEnabled {
 		args = append(args, "-race")
 	}
-	tags := slices.Concat(inheritedTags(), b.Tags)
+	tags := inheritedTags()
 	if invariant.On {
 		tags = append(tags, "invariants")
 	}

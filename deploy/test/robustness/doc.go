@@ -15,8 +15,8 @@
 // network and disk faults. Without the permission to create namespaces, the test runs on the loopback
 // interface with the remaining faults.
 //
-// TestFaultsAreFound verifies the checks themselves. It builds the program with the seeded bugs of
-// services/planted and expects the checks to detect them.
+// TestFaultsAreFound verifies the checks themselves. It builds the program with the planted bugs of
+// package seeded and expects the checks to detect them.
 //
 //	go test ./deploy/test/robustness -duration 45s                      a short run on a split cluster
 //	go test ./deploy/test/robustness -v -timeout 0 -duration 1h -targets compact -seed 7

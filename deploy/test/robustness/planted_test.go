@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/seeded"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 const (
@@ -20,14 +20,14 @@ const (
 )
 
 // seededBugs has, for each bug, the fault that exposes it and the finding that identifies it.
-var seededBugs = map[planted.Fault]struct {
+var seededBugs = map[seeded.Bug]struct {
 	fault   string
 	symptom *regexp.Regexp
 }{
-	planted.StaleRead:      {"process", regexp.MustCompile(`was at revision \d+, after revision \d+ had been seen`)},
-	planted.LostEvent:      {"process", regexp.MustCompile(`^the watcher at \S+ got .* as its change \d+, which was |was acknowledged at revision \d+, and done at \[\]`)},
-	planted.ExpiredTooSoon: {"process", regexp.MustCompile(`^the lease of \S+ ended \S+ before the time`)},
-	planted.AppliedTwice:   {"all-stores", regexp.MustCompile(`was done \d+ times`)},
+	seeded.StaleRead:      {"process", regexp.MustCompile(`was at revision \d+, after revision \d+ had been seen`)},
+	seeded.LostEvent:      {"process", regexp.MustCompile(`^the watcher at \S+ got .* as its change \d+, which was |was acknowledged at revision \d+, and done at \[\]`)},
+	seeded.ExpiredTooSoon: {"process", regexp.MustCompile(`^the lease of \S+ ended \S+ before the time`)},
+	seeded.AppliedTwice:   {"all-stores", regexp.MustCompile(`was done \d+ times`)},
 }
 
 // TestFaultsAreFound builds faults into the program, one at a time, each of which
@@ -38,10 +38,11 @@ func TestFaultsAreFound(t *testing.T) {
 		t.Skip("it takes a minute, and shows nothing else with -short and with the race detector")
 	}
 	bins := harness.NewBinaries(t.TempDir())
-	bins.Quartet, bins.Tags = "", []string{"planted"}
+	bins.Quartet = ""
+	bins.Overlay = seeded.Overlay(t, seeded.Planted())
 	for name, bug := range seededBugs {
 		t.Run(string(name), func(t *testing.T) {
-			t.Setenv("QUARTET_PLANTED", string(name))
+			t.Setenv(seeded.Variable, string(name))
 			for range roundsMax {
 				findings := run(t, trial{kind: harness.Split, bins: bins, lasts: plantedLasts, faults: []string{bug.fault}})
 				if i := slices.IndexFunc(findings, bug.symptom.MatchString); i >= 0 {
@@ -63,13 +64,14 @@ func TestSkippedSyncIsFound(t *testing.T) {
 	}
 	test := filepath.Join(t.TempDir(), "raftlog.test")
 	const log = "github.com/quartet-kv/quartet/consensusd/internal/raftlog"
-	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-tags", "planted", "-o", test, log).CombinedOutput(); err != nil {
+	overlay := seeded.Overlay(t, seeded.Planted())
+	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", test, log).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	powerCuts := func(bug planted.Fault) (string, error) {
+	powerCuts := func(bug seeded.Bug) (string, error) {
 		cmd := exec.CommandContext(t.Context(), test, "-test.run", "TestPowerCutsKeepWhatWasAcknowledged")
 		cmd.Dir = t.TempDir() // where it keeps what failed
-		cmd.Env = append(cmd.Environ(), "QUARTET_PLANTED="+string(bug))
+		cmd.Env = append(cmd.Environ(), seeded.Variable+"="+string(bug))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
@@ -78,7 +80,7 @@ func TestSkippedSyncIsFound(t *testing.T) {
 	}
 	// The log either lacks acknowledged entries after the power cut, or notices that they are gone.
 	symptom := regexp.MustCompile(`recovered what was never there|open: .*(corrupt|damaged)`)
-	if out, err := powerCuts(planted.SkippedSync); err == nil || !symptom.MatchString(out) {
+	if out, err := powerCuts(seeded.SkippedSync); err == nil || !symptom.MatchString(out) {
 		t.Errorf("the loss of acknowledged entries was not found: %v\n%s", err, out)
 	}
 }

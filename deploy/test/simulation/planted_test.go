@@ -7,8 +7,8 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/quartet-kv/quartet/deploy/test/seeded"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // plantedRunsMax is the number of random seeds within which a planted bug must be found.
@@ -18,33 +18,34 @@ const plantedRunsMax = 500
 const plainSeeds = `Theme: .*Split:false`
 
 // symptoms identify the planted bugs among the findings.
-var symptoms = map[planted.Fault]*regexp.Regexp{
-	planted.StaleRead:            regexp.MustCompile(`had been seen|not linearizable|without the cluster's data`),
-	planted.LostEvent:            regexp.MustCompile(`as its change \d+, which was|and done at \[\]`),
-	planted.ExpiredTooSoon:       regexp.MustCompile(`ended \S+ before the time`),
-	planted.AppliedTwice:         regexp.MustCompile(`was done \d+ times`),
-	planted.SkippedAtHandover:    regexp.MustCompile(`after a hand-over|as its change \d+, which was`),
-	planted.RenewedWithoutQuorum: regexp.MustCompile(`renewed a lease without a quorum|ended \S+ before the time`),
-	planted.LaterRoundsAnswered:  regexp.MustCompile(`had been seen|not linearizable`),
-	planted.ShortAuthTerm:        regexp.MustCompile(`accepts a revoked token for a serializable read`),
-	planted.SkippedSync:          regexp.MustCompile(`has led the term|was acknowledged|has lost (entries|its log)`),
+var symptoms = map[seeded.Bug]*regexp.Regexp{
+	seeded.StaleRead:            regexp.MustCompile(`had been seen|not linearizable|without the cluster's data`),
+	seeded.LostEvent:            regexp.MustCompile(`as its change \d+, which was|and done at \[\]`),
+	seeded.ExpiredTooSoon:       regexp.MustCompile(`ended \S+ before the time`),
+	seeded.AppliedTwice:         regexp.MustCompile(`was done \d+ times`),
+	seeded.SkippedAtHandover:    regexp.MustCompile(`after a hand-over|as its change \d+, which was`),
+	seeded.RenewedWithoutQuorum: regexp.MustCompile(`renewed a lease without a quorum|ended \S+ before the time`),
+	seeded.LaterRoundsAnswered:  regexp.MustCompile(`had been seen|not linearizable`),
+	seeded.ShortAuthTerm:        regexp.MustCompile(`accepts a revoked token for a serializable read`),
+	seeded.SkippedSync:          regexp.MustCompile(`has led the term|was acknowledged|has lost (entries|its log)`),
 }
 
 func TestPlantedBugsAreFound(t *testing.T) {
 	tier.Seeded.Require(t)
-	program := build(t, "-tags", "planted")
+	program := build(t, seeded.Planted())
 	for bug, symptom := range symptoms {
 		t.Run(string(bug), func(t *testing.T) {
-			t.Setenv("QUARTET_PLANTED", string(bug))
+			t.Setenv(seeded.Variable, string(bug))
 			expectFinding(t, program, plainSeeds, symptom)
 		})
 	}
 }
 
-// build compiles the simulation with one more flag, and returns the program.
-func build(t *testing.T, flag, value string) string {
+// build compiles the simulation from the edited sources, and returns the program.
+func build(t *testing.T, edits []seeded.Edit) string {
+	overlay := seeded.Overlay(t, edits)
 	program := filepath.Join(t.TempDir(), "simulation.test")
-	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", flag, value, "-o", program).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", program).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return program

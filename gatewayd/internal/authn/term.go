@@ -7,7 +7,6 @@ import (
 
 	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/lib/logid"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // The default terms of the copy, and the limit of longer ones. All releases must agree on them.
@@ -97,9 +96,6 @@ func (g *Guard) outwaitCopies(ctx context.Context, at logid.ID, applied time.Tim
 	longest, err := g.Terms.Longest(limited, at)
 	if err != nil {
 		longest = termMax
-	}
-	if planted.ShortAuthTerm.Has() {
-		longest = 0
 	}
 	term := max(byDefault, min(longest, termMax))
 	return clock.Sleep(ctx, term+term/driftShare-time.Since(applied))

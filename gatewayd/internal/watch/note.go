@@ -11,7 +11,6 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/lib/logid"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // When a stream ends, clientv3 opens another one and resumes each watcher after its last response. For a quiet watcher
@@ -49,7 +48,7 @@ func noteIDOf(epoch logid.Epoch, w want, start int64) noteID {
 
 // through returns the revision up to which a watcher has been given its events.
 func (h *Hub) through(w *watcher) int64 {
-	if w.state == synced || planted.SkippedAtHandover.Has() {
+	if w.state == synced {
 		return h.current
 	}
 	return w.next - 1

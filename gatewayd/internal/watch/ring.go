@@ -6,7 +6,6 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
-	"github.com/quartet-kv/quartet/services/planted"
 )
 
 // entry is one revision's events. Its encodings are made when first needed, by
@@ -26,14 +25,8 @@ const (
 	eventOverhead = 256
 )
 
-// lostEvery is for the planted fault.
-const lostEvery = 64
-
 func newEntry(r *buspb.Revision) *entry {
 	e := &entry{revision: r.Revision, events: r.Events, bytes: entryOverhead}
-	if planted.LostEvent.Has() && r.Revision%lostEvery == 0 {
-		e.events = nil
-	}
 	for _, ev := range r.Events {
 		// As they came, and encoded both ways.
 		e.bytes += eventOverhead + 3*len(ev.Kv) + 2*len(ev.PrevKv) + len(ev.Key)

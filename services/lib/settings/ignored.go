@@ -14,7 +14,7 @@ var (
 	// foreignVariable matches the variables that are no setting of a server, but are often in its environment: those
 	// that Kubernetes injects for a service, those of the client commands, and those of Quartet's tests.
 	foreignVariable = regexp.MustCompile(`_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT(_\d+_(TCP|UDP|SCTP)\w*)?)$|` +
-		`^QUARTET_(ENDPOINTS|CACERT|CERT|KEY|USER|TESTS|BINARY|PLANTED)$`)
+		`^QUARTET_(ENDPOINTS|CACERT|CERT|KEY|USER|TESTS|BINARY)$`)
 	// serverPrefix matches the beginning of a variable that is meant for one of the servers.
 	serverPrefix = regexp.MustCompile(`^QUARTET_(MEMBER|` + strings.ToUpper(strings.Join(Commands, "|")) + `)_`)
 )

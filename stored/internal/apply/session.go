@@ -5,7 +5,6 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/lib/errs"
-	"github.com/quartet-kv/quartet/services/planted"
 	"github.com/quartet-kv/quartet/stored/internal/outcome"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 )
@@ -86,7 +85,7 @@ func (s *sessions) admit(id, seq, index uint64) admission {
 	switch {
 	case r == nil:
 		return unknownSession
-	case seq <= r.Last && !planted.AppliedTwice.Has():
+	case seq <= r.Last:
 		return duplicate
 	case seq > r.Last+1:
 		return afterGap
