@@ -24,8 +24,8 @@ var (
 	// quotation matches {{page: words}} in a walk.
 	quotation = regexp.MustCompile(`\{\{(\S+): (.+?)\}\}`)
 	// notWalked matches the blocks that run tests, and those that deploy/test/compose,
-	// deploy/kubernetes, deploy/release and deploy/cmd/simulate test.
-	notWalked = regexp.MustCompile(`docker (compose|build) |kubectl |helm |quartet@latest|deploy/cmd/simulate|go test |make (compose|upgrade|test)|\.ci/`)
+	// deploy/kubernetes and deploy/release test.
+	notWalked = regexp.MustCompile(`docker (compose|build) |kubectl |helm |quartet@latest|go test |make (compose|upgrade|test)|\.ci/`)
 )
 
 // block is a code block with commands.
