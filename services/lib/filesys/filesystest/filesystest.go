@@ -1,4 +1,5 @@
 // Package filesystest is the conformance suite of filesys.FS. It covers what the daemons need beyond Pebble's own use.
+// Its Recorder lets other tests check the order of syncs and renames.
 package filesystest
 
 import (
