@@ -6,9 +6,9 @@ package buffers
 
 import (
 	"crypto/rand"
+	"flag"
 	"math/bits"
 	"sync"
-	"testing"
 
 	"github.com/quartet-kv/quartet/services/lib/invariant"
 )
@@ -29,6 +29,10 @@ var classes [bits.UintSize << stepBits]sync.Pool
 
 // mark ends the capacity of each buffer between Get and Put. It is random, so no client's data can contain it.
 var mark = rand.Text()[:16]
+
+// inTest reports whether this process is a test binary. It looks for a flag of the package testing, because importing
+// that package would link it into the program. The flag is registered only after all packages are initialized.
+var inTest = sync.OnceValue(func() bool { return flag.Lookup("test.v") != nil })
 
 // Pool implements gRPC's mem.BufferPool. Unlike gRPC's pools, it does not clear buffers. All Pools share their memory.
 type Pool struct{}
@@ -65,7 +69,7 @@ func (Pool) Put(b *[]byte) {
 	if class == nil || capacity != len(whole) || string(whole[capacity-len(mark):]) != mark {
 		return
 	}
-	if invariant.On || testing.Testing() {
+	if invariant.On || inTest() {
 		overwrite(whole)
 	}
 	clear(whole[capacity-len(mark):]) // so Put ignores a buffer that is already in the pool
