@@ -20,7 +20,7 @@ import (
 func benchCommand() *cobra.Command {
 	client := addClientFlags(new(pflag.FlagSet))
 	var config clientv3.Config
-	cmd := bench.CommandWithClient(func(endpoints []string) (clientv3.Config, error) {
+	cmd := bench.Command(func(endpoints []string) (clientv3.Config, error) {
 		err := client.fs.Set("endpoints", strings.Join(endpoints, ","))
 		if err != nil {
 			return config, err

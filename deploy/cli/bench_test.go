@@ -54,14 +54,6 @@ func TestBenchChecksEnginesBeforeAnyStart(t *testing.T) {
 	}
 }
 
-func TestBenchHidesItsSubcommands(t *testing.T) {
-	_, help := execute(t.Context(), "quartet", "bench", "--help")
-	status, own := execute(t.Context(), "quartet", "bench", "scorecard", "--help")
-	if strings.Contains(help, "scorecard") || status != 0 || !strings.Contains(own, "--scenarios") {
-		t.Errorf("got\n%s\n%s", help, own)
-	}
-}
-
 // The user may only use the prefix, so a workload that reads or writes another key fails.
 func TestBenchAsAUserOfThePrefix(t *testing.T) {
 	tier.Slow.Require(t)

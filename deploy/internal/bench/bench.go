@@ -10,8 +10,7 @@
 // The speed of a machine can drift by more than the difference under test, and alternating spreads the
 // drift over all targets. The report gives the median of the rounds, and the ratio to the best etcd of the run.
 //
-// The subcommands describe their measurements as jobs, which runJobs runs on new clusters. To add a
-// measurement, add an entry to scenarios: the scorecard provides the flags, the rounds and the table.
+// The program in deploy/test/benchmarks builds its measurements from this package's loads, flags and tables.
 package bench
 
 import (
@@ -19,10 +18,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
-	"net/http"
 	"os"
 	"slices"
 	"strconv"
@@ -39,43 +36,46 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
-// load is what a workload needs to know.
-type load struct {
-	cfg     Config
-	clients []*clientv3.Client
+// Load is what a workload needs to know.
+type Load struct {
+	Config  Config
+	Clients []*clientv3.Client
 	stop    chan struct{} // closed when the time is up
 	left    atomic.Int64  // operations that nobody has begun
 	begun   atomic.Int64  // operations that have had their turn
 	value   string        // of cfg.ValueSize bytes
 	leases  []clientv3.LeaseID
 	watches []clientv3.WatchChan
-	past    int64   // first revision of writePast
-	last    []int64 // the last revision of each key
+	past    int64 // first revision of WritePast
 }
 
-func newLoad(cfg Config, clients ...*clientv3.Client) *load {
-	l := &load{cfg: cfg, clients: clients, stop: make(chan struct{}), value: strings.Repeat("v", cfg.ValueSize)}
+// NewLoad returns the load of one round, whose callers share the clients.
+func NewLoad(cfg Config, clients ...*clientv3.Client) *Load {
+	l := &Load{Config: cfg, Clients: clients, stop: make(chan struct{}), value: strings.Repeat("v", cfg.ValueSize)}
 	l.left.Store(int64(cfg.Total))
 	return l
 }
 
+// Stop ends the round: no further operation begins. It may be called only once.
+func (l *Load) Stop() { close(l.stop) }
+
 // take reports whether one more operation is to be begun.
-func (l *load) take() bool {
+func (l *Load) take() bool {
 	select {
 	case <-l.stop:
 		return false
 	default:
 	}
-	return l.cfg.Total <= 0 || l.left.Add(-1) >= 0
+	return l.Config.Total <= 0 || l.left.Add(-1) >= 0
 }
 
 // waitTurn waits until the next operation is due at cfg.Rate, counted from began. It
 // reports false if the end comes first.
-func (l *load) waitTurn(ctx context.Context, began time.Time) bool {
-	if l.cfg.Rate == 0 {
+func (l *Load) waitTurn(ctx context.Context, began time.Time) bool {
+	if l.Config.Rate == 0 {
 		return ctx.Err() == nil
 	}
-	due := time.Duration(float64(l.begun.Add(1)-1) / l.cfg.Rate * float64(time.Second))
+	due := time.Duration(float64(l.begun.Add(1)-1) / l.Config.Rate * float64(time.Second))
 	t := time.NewTimer(due - time.Since(began))
 	defer t.Stop()
 	select {
@@ -87,20 +87,22 @@ func (l *load) waitTurn(ctx context.Context, began time.Time) bool {
 	return false
 }
 
-func (l *load) client(worker int) *clientv3.Client { return l.clients[worker%len(l.clients)] }
+// Client returns the connection that a caller uses.
+func (l *Load) Client(worker int) *clientv3.Client { return l.Clients[worker%len(l.Clients)] }
 
-// target is something to measure: a cluster of the harness, or endpoints.
-type target struct {
+// Target is something to measure: a cluster of the harness, or endpoints.
+type Target struct {
 	name      string
 	engines   string // see enginesOf; empty if unknown
-	endpoints []string
+	Endpoints []string
 	cluster   *harness.Cluster   // nil if it is not ours
-	clients   []*clientv3.Client // if set, measure uses these instead of new connections
+	Clients   []*clientv3.Client // if set, Measure uses these instead of new connections
 	sandbox   *sandbox           // set if the cluster is the user's
 }
 
-func targetOf(c *harness.Cluster) *target {
-	return &target{name: string(c.Kind()), endpoints: c.Endpoints(), cluster: c}
+// TargetOf returns the target for all endpoints of a started cluster.
+func TargetOf(c *harness.Cluster) *Target {
+	return &Target{name: string(c.Kind()), Endpoints: c.Endpoints(), cluster: c}
 }
 
 // enginesOf returns the distinct engines of a cluster's members, joined by "+". It returns "" for etcd.
@@ -111,26 +113,26 @@ func enginesOf(opts harness.Options) string {
 	}
 	names := []string{opts.EngineOf(0)}
 	for i := 1; opts.Kind == harness.Compact && i < opts.Members; i++ {
-		names = appendNew(names, opts.EngineOf(i))
+		names = AppendNew(names, opts.EngineOf(i))
 	}
 	return strings.Join(names, "+")
 }
 
-// sample is the outcome of one round of a workload on a target.
-type sample struct {
-	ops            int64
-	took           time.Duration
-	p50, p99, p999 time.Duration
-	serverCPU      time.Duration // 0 if unknown
-	leaderCPU      time.Duration // a part of serverCPU
-	clientCPU      time.Duration
+// Sample is the outcome of one round of a workload on a target.
+type Sample struct {
+	Ops            int64
+	Took           time.Duration
+	P50, P99, P999 time.Duration
+	ServerCPU      time.Duration // 0 if unknown
+	LeaderCPU      time.Duration // a part of ServerCPU
+	ClientCPU      time.Duration
 	serverPeak     int64 // bytes, 0 if unknown
 	serverWritten  int64 // bytes, 0 if unknown
 }
 
-// startedVariable holds the value of --endpoints for a benchmark that another benchmark runs against its own cluster.
+// StartedVariable holds the value of --endpoints when deploy/test/benchmarks runs "quartet bench" against its own cluster.
 // The child then reads the parent's keys, without a sandbox. A flag would break an older --quartet-binary.
-const startedVariable = "QUARTET_BENCH_STARTED_ENDPOINTS"
+const StartedVariable = "QUARTET_BENCH_STARTED_ENDPOINTS"
 
 // Run starts the clusters of cfg, and returns a row for every workload and cluster. At cfg.Endpoints, Run works under a
 // prefix that must be empty, by default /quartet-bench/. It removes its keys and leases there before it returns, even if
@@ -140,12 +142,12 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 		return nil, err
 	}
 	var rows []Row
-	err := cfg.withBinaries(func(bins *harness.Binaries) (failed error) {
-		var targets []*target
+	err := cfg.WithBinaries(func(bins *harness.Binaries) (failed error) {
+		var targets []*Target
 		if len(cfg.Endpoints) > 0 {
-			targets = append(targets, &target{name: "endpoints", endpoints: cfg.Endpoints})
+			targets = append(targets, &Target{name: "endpoints", Endpoints: cfg.Endpoints})
 		}
-		if len(cfg.Endpoints) > 0 && os.Getenv(startedVariable) != strings.Join(cfg.Endpoints, ",") {
+		if len(cfg.Endpoints) > 0 && os.Getenv(StartedVariable) != strings.Join(cfg.Endpoints, ",") {
 			s, err := openSandbox(ctx, cfg)
 			if err != nil {
 				return err
@@ -163,7 +165,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 				return err
 			}
 			defer func() { failed = errors.Join(failed, c.Close()) }()
-			tg := targetOf(c)
+			tg := TargetOf(c)
 			tg.engines = enginesOf(opts)
 			if len(cfg.compared) > 0 && opts.Kind.Quartet() {
 				tg.name += ":" + tg.engines
@@ -172,7 +174,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 			targets = append(targets, tg)
 		}
 		for _, name := range cfg.Workloads {
-			more, err := compare(ctx, cfg, targets, name, log)
+			more, err := Compare(ctx, cfg, targets, name, Workloads[name], log)
 			if err != nil {
 				return err
 			}
@@ -184,23 +186,23 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	return rows, err
 }
 
-// compare measures one workload on the targets in turn, and returns a row for each target. It reads the size of the data
-// directories after the last round.
-func compare(ctx context.Context, cfg Config, targets []*target, name string, log *slog.Logger) (rows []Row, err error) {
+// Compare measures w on the targets in turn, and returns a row with the given name for each target. It reads the size of
+// the data directories after the last round.
+func Compare(ctx context.Context, cfg Config, targets []*Target, name string, w Workload, log *slog.Logger) (rows []Row, err error) {
 	first := 1
 	if cfg.WarmUp {
 		first = 0
 	}
 	step := cfg.Progress.Begin(name, int64((cfg.Rounds+1-first)*len(targets)))
-	samples := map[string][]sample{}
+	samples := map[string][]Sample{}
 	for round := first; round <= cfg.Rounds; round++ {
 		for _, tg := range targets {
-			s, err := measure(ctx, cfg, tg, workloads[name])
+			s, err := Measure(ctx, cfg, tg, w)
 			if err != nil {
 				return nil, fmt.Errorf("%s on %s: %w", name, tg.name, err)
 			}
 			if round > 0 {
-				log.Info("measured", "workload", name, "target", tg.name, "round", round, "ops", s.ops, "took", s.took)
+				log.Info("measured", "workload", name, "target", tg.name, "round", round, "ops", s.Ops, "took", s.Took)
 				samples[tg.name] = append(samples[tg.name], s)
 			}
 			step.Add(1)
@@ -218,11 +220,11 @@ func compare(ctx context.Context, cfg Config, targets []*target, name string, lo
 	return rows, nil
 }
 
-// connect opens cfg.Conns connections, each to one endpoint, in turn over all
+// Connect opens cfg.Conns connections, each to one endpoint, in turn over all
 // of them or all to the leader's.
-func connect(ctx context.Context, cfg Config, tg *target) ([]*clientv3.Client, error) {
-	endpoints := tg.endpoints
-	if cfg.At == atLeader && tg.cluster != nil {
+func Connect(ctx context.Context, cfg Config, tg *Target) ([]*clientv3.Client, error) {
+	endpoints := tg.Endpoints
+	if cfg.At == AtLeader && tg.cluster != nil {
 		_, leader, err := tg.cluster.Leader(ctx)
 		if err != nil {
 			return nil, err
@@ -242,7 +244,7 @@ func connect(ctx context.Context, cfg Config, tg *target) ([]*clientv3.Client, e
 	return clients, nil
 }
 
-func (tg *target) connect(ctx context.Context, endpoint string) (*clientv3.Client, error) {
+func (tg *Target) connect(ctx context.Context, endpoint string) (*clientv3.Client, error) {
 	if tg.sandbox != nil {
 		return tg.sandbox.connect(ctx, endpoint)
 	}
@@ -254,8 +256,8 @@ func plainClient(endpoints ...string) clientv3.Config {
 	return clientv3.Config{Endpoints: endpoints, DialTimeout: dialWithin, Logger: zap.NewNop()}
 }
 
-// measure runs one round of a workload. Preparation is not counted. In a sandbox, a round that stalls fails.
-func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, error) {
+// Measure runs one round of a workload. Preparation is not counted. In a sandbox, a round that stalls fails.
+func Measure(ctx context.Context, cfg Config, tg *Target, w Workload) (Sample, error) {
 	if tg.sandbox == nil {
 		return measureRound(ctx, cfg, tg, w)
 	}
@@ -269,53 +271,53 @@ func measure(ctx context.Context, cfg Config, tg *target, w workload) (sample, e
 	return s, nil
 }
 
-func measureRound(ctx context.Context, cfg Config, tg *target, w workload) (_ sample, err error) {
-	clients := tg.clients
+func measureRound(ctx context.Context, cfg Config, tg *Target, w Workload) (_ Sample, err error) {
+	clients := tg.Clients
 	if clients == nil {
-		clients, err = connect(ctx, cfg, tg)
-		defer closeAll(clients)
+		clients, err = Connect(ctx, cfg, tg)
+		defer CloseAll(clients)
 	}
 	if err != nil {
-		return sample{}, err
+		return Sample{}, err
 	}
-	l := newLoad(cfg, clients...)
-	if w.prepare != nil {
-		if err := w.prepare(ctx, l); err != nil {
-			return sample{}, fmt.Errorf("prepare: %w", err)
+	l := NewLoad(cfg, clients...)
+	if w.Prepare != nil {
+		if err := w.Prepare(ctx, l); err != nil {
+			return Sample{}, fmt.Errorf("prepare: %w", err)
 		}
 	}
 	leader := 0
 	if tg.cluster != nil {
 		if leader, _, err = tg.cluster.Leader(ctx); err != nil {
-			return sample{}, err
+			return Sample{}, err
 		}
 	}
 	before, err := usage(tg, leader)
 	if err != nil {
-		return sample{}, err
+		return Sample{}, err
 	}
 	clientBefore := ownCPU()
 	began := time.Now()
 	if cfg.Duration > 0 {
-		timer := time.AfterFunc(cfg.Duration, func() { close(l.stop) })
+		timer := time.AfterFunc(cfg.Duration, l.Stop)
 		defer timer.Stop()
 	}
-	latencies, err := w.run(ctx, l)
+	latencies, err := w.Run(ctx, l)
 	if err != nil {
-		return sample{}, err
+		return Sample{}, err
 	}
-	s := sample{ops: int64(len(latencies)), took: time.Since(began), clientCPU: ownCPU() - clientBefore}
+	s := Sample{Ops: int64(len(latencies)), Took: time.Since(began), ClientCPU: ownCPU() - clientBefore}
 	after, err := usage(tg, leader)
 	if err != nil {
-		return sample{}, err
+		return Sample{}, err
 	}
-	if s.ops == 0 {
+	if s.Ops == 0 {
 		return s, errors.New("no operation completed")
 	}
-	s.serverCPU, s.leaderCPU, s.serverPeak = after.CPU-before.CPU, after.leader-before.leader, after.PeakRSS
+	s.ServerCPU, s.LeaderCPU, s.serverPeak = after.CPU-before.CPU, after.leader-before.leader, after.PeakRSS
 	s.serverWritten = after.written - before.written
 	slices.Sort(latencies)
-	s.p50, s.p99, s.p999 = percentile(latencies, 50), percentile(latencies, 99), percentile(latencies, 99.9)
+	s.P50, s.P99, s.P999 = Percentile(latencies, 50), Percentile(latencies, 99), Percentile(latencies, 99.9)
 	return s, nil
 }
 
@@ -327,7 +329,7 @@ type used struct {
 }
 
 // usage returns what the target's processes have used since they started. leader is the number of the leading member.
-func usage(tg *target, leader int) (u used, err error) {
+func usage(tg *Target, leader int) (u used, err error) {
 	if tg.cluster == nil {
 		return u, nil
 	}
@@ -346,14 +348,14 @@ func usage(tg *target, leader int) (u used, err error) {
 	return u, err
 }
 
-// percentile of sorted values, by nearest rank.
-func percentile(sorted []time.Duration, p float64) time.Duration {
+// Percentile of sorted values, by nearest rank.
+func Percentile(sorted []time.Duration, p float64) time.Duration {
 	rank := int(math.Ceil(float64(len(sorted)) * p / 100))
 	return sorted[max(rank, 1)-1]
 }
 
-// times calls op with 0 to n-1, some at a time. The first error ends it.
-func times(ctx context.Context, n, callers int, op func(ctx context.Context, n int) error) error {
+// Times calls op with 0 to n-1, some at a time. The first error ends it.
+func Times(ctx context.Context, n, callers int, op func(ctx context.Context, n int) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for caller := range min(callers, n) {
 		g.Go(func() (err error) {
@@ -366,15 +368,15 @@ func times(ctx context.Context, n, callers int, op func(ctx context.Context, n i
 	return g.Wait()
 }
 
-// each runs op from cfg.Clients callers until nothing is left to take, and
+// Each runs op from cfg.Clients callers until nothing is left to take, and
 // returns how long each call took. The first error ends it.
-func each(ctx context.Context, l *load, op func(ctx context.Context, worker, n int) error) ([]time.Duration, error) {
+func Each(ctx context.Context, l *Load, op func(ctx context.Context, worker, n int) error) ([]time.Duration, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	perWorker := make([][]time.Duration, l.cfg.Clients)
+	perWorker := make([][]time.Duration, l.Config.Clients)
 	var wg sync.WaitGroup
 	start := time.Now()
-	for w := range l.cfg.Clients {
+	for w := range l.Config.Clients {
 		wg.Go(func() {
 			for n := 0; l.waitTurn(ctx, start) && l.take(); n++ {
 				began := time.Now()
@@ -393,20 +395,9 @@ func each(ctx context.Context, l *load, op func(ctx context.Context, worker, n i
 	return slices.Concat(perWorker...), nil
 }
 
-// httpGet returns the body of a response with status 200. It leaves no connection open.
-func httpGet(ctx context.Context, url string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return nil, err
+// CloseAll closes the clients, and ignores their errors.
+func CloseAll(clients []*clientv3.Client) {
+	for _, client := range clients {
+		client.Close()
 	}
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("GET %s: %s", url, resp.Status)
-	}
-	return io.ReadAll(resp.Body)
 }

@@ -17,12 +17,9 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
 )
 
-// Command returns "quartet bench" without the flags for TLS and users. It starts clusters with the running program.
-func Command() *cobra.Command { return CommandWithClient(nil) }
-
-// CommandWithClient is like Command, but calls configure once for the settings of the clients of --endpoints.
-// The clusters that the command starts do not use these settings.
-func CommandWithClient(configure func(endpoints []string) (clientv3.Config, error)) *cobra.Command {
+// Command returns "quartet bench". It calls configure once for the settings of the clients of --endpoints. The clusters
+// that it starts do not use these settings. By default they run the program that contains the command.
+func Command(configure func(endpoints []string) (clientv3.Config, error)) *cobra.Command {
 	cfg := DefaultConfig()
 	cfg.configure = configure
 	var markdown, csvPath, svg string
@@ -43,28 +40,33 @@ run without TLS, as with "quartet up --split --tls=false".`,
 			"  quartet bench --compare-engines all --workloads put,get\n" +
 			"  quartet bench --targets compact,split,etcd37,etcd34 --rounds 3 --csv bench.csv",
 		Args: cobra.NoArgs,
-		RunE: runAndWrite(&cfg, &cfg.Clusters, runUntilSignal, func(out io.Writer, cfg Config, rows []Row) error {
+		RunE: RunAndWrite(&cfg, &cfg.Clusters, runUntilSignal, func(out io.Writer, cfg Config, rows []Row) error {
 			return errors.Join(
-				writeTo(markdown, out, func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
-				writeTo(csvPath, io.Discard, func(w io.Writer) error { return WriteCSV(w, rows) }),
-				writeTo(svg, io.Discard, func(w io.Writer) error { return Plot(w, rows) }))
+				WriteTo(markdown, out, func(w io.Writer) error { return WriteMarkdown(w, cfg, rows) }),
+				WriteTo(csvPath, io.Discard, func(w io.Writer) error { return WriteCSV(w, rows) }),
+				WriteTo(svg, io.Discard, func(w io.Writer) error { return Plot(w, rows) }))
 		}),
 	}
 	cfg.AddFlags(cmd.Flags())
+	cmd.Flags().Lookup("quartet-binary").Usage = "path of the quartet program to start; empty selects this program"
 	cmd.MarkFlagsMutuallyExclusive("engine", "compare-engines")
 	cmd.Flags().StringVar(&markdown, "markdown", "", "file for the results as a Markdown table; empty selects standard output")
 	cmd.Flags().StringVar(&csvPath, "csv", "", "file for the results as CSV; empty writes none")
 	cmd.Flags().StringVar(&svg, "svg", "", "file for SVG plots of throughput, CPU time and latency; empty writes none")
-	cmd.AddCommand(meanwhileCommand(), gatewaysCommand(), leasesCommand(), growthCommand(), scorecardCommand(), countsCommand(), backupCommand(), migrateCommand())
-	for _, sub := range cmd.Commands() {
-		sub.Hidden = true // only developers need them; docs/internals/benchmarks.md lists them
-	}
 	return cmd
 }
 
-// runUntilSignal is Run for the command line. With --endpoints, a signal cancels the run, so that it cleans up.
-// Further signals have no effect, because programs such as timeout send two. Every step of the cleanup has a time limit.
+// runUntilSignal is Run for the command line, where the running program is the default server. With --endpoints, a signal
+// cancels the run, so that it cleans up. Further signals have no effect, because programs such as timeout send two.
+// Every step of the cleanup has a time limit.
 func runUntilSignal(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
+	if cfg.Quartet == "" {
+		self, err := os.Executable()
+		if err != nil {
+			return nil, err
+		}
+		cfg.Quartet = self
+	}
 	if len(cfg.Endpoints) == 0 {
 		return Run(ctx, cfg, log)
 	}
@@ -81,16 +83,11 @@ func runUntilSignal(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, e
 	return Run(ctx, cfg, log)
 }
 
-// runAndWrite returns the body of a command. It measures with a log and a progress bar on standard error,
+// RunAndWrite returns the body of a command. It measures with a log and a progress bar on standard error,
 // and writes the completed results even after an error. c points into cfg.
-func runAndWrite[C, R any](cfg *C, c *Clusters, measure func(context.Context, C, *slog.Logger) ([]R, error),
+func RunAndWrite[C, R any](cfg *C, c *Clusters, measure func(context.Context, C, *slog.Logger) ([]R, error),
 	write func(io.Writer, C, []R) error) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, _ []string) (err error) {
-		if c.Quartet == "" {
-			if c.Quartet, err = os.Executable(); err != nil {
-				return err
-			}
-		}
+	return func(cmd *cobra.Command, _ []string) error {
 		b := bar.New(cmd.ErrOrStderr())
 		c.Progress = b.Report
 		results, err := measure(cmd.Context(), *cfg, slog.New(slog.NewTextHandler(overBar{cmd.ErrOrStderr(), b}, nil)))
@@ -113,8 +110,8 @@ func (o overBar) Write(line []byte) (int, error) {
 	return o.Writer.Write(line)
 }
 
-// writeTo writes to the named file, or to fallback without a name.
-func writeTo(path string, fallback io.Writer, write func(io.Writer) error) error {
+// WriteTo writes to the named file, or to fallback without a name.
+func WriteTo(path string, fallback io.Writer, write func(io.Writer) error) error {
 	if path == "" {
 		return write(fallback)
 	}

@@ -21,13 +21,13 @@ import (
 
 const dialWithin = 5 * time.Second
 
-// etcdQuotaBytes replaces etcd's default of 2 GiB. Quartet has no quota by default.
-const etcdQuotaBytes uint64 = 8 << 30
+// EtcdQuotaBytes replaces etcd's default of 2 GiB. Quartet has no quota by default.
+const EtcdQuotaBytes uint64 = 8 << 30
 
 // Where connections go.
 const (
 	atAll    = "all"
-	atLeader = "leader"
+	AtLeader = "leader"
 )
 
 // Config is what to measure, and how hard.
@@ -55,28 +55,30 @@ type Config struct {
 
 // Clusters are what to start, and from which programs.
 type Clusters struct {
-	Targets         []harness.Kind // read from --targets by validate
+	Targets         []harness.Kind // read from --targets by ParseTargets
 	Members         int            // of each cluster
 	Engine          string         // of Quartet
 	Quartet, Oracle string         // programs to use; empty: built from source
 	Progress        progress.Func  // may be nil
-	targets         string
+	TargetList      string         // the value of --targets
 }
 
-func (c *Clusters) addFlags(f *pflag.FlagSet) {
-	f.StringVar(&c.targets, "targets", c.targets, "comma-separated clusters to start and measure: up, compact, split, etcd37, etcd34")
+// AddClusterFlags declares the flags that select the clusters and their programs.
+func (c *Clusters) AddClusterFlags(f *pflag.FlagSet) {
+	f.StringVar(&c.TargetList, "targets", c.TargetList, "comma-separated clusters to start and measure: up, compact, split, etcd37, etcd34")
 	f.IntVar(&c.Members, "members", c.Members, "number of members in each started cluster")
 	f.StringVar(&c.Engine, "engine", c.Engine, "storage engine of Quartet's stores: badger, pebble, memory, or one that the started program has registered; "+
 		"a comma-separated list mixes the engines in one compact cluster")
-	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty selects this program")
+	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty builds it, which requires the source tree")
 	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "path of the etcd 3.7 program to start; empty builds deploy/test/etcd37, which requires the source tree")
 }
 
-func (c *Clusters) validate() error {
-	if c.targets == "" {
+// ParseTargets sets Targets from TargetList, unless that is empty.
+func (c *Clusters) ParseTargets() error {
+	if c.TargetList == "" {
 		return nil
 	}
-	kinds, err := harness.ParseKinds(c.targets)
+	kinds, err := harness.ParseKinds(c.TargetList)
 	if err != nil {
 		return fmt.Errorf("--targets: %w", err)
 	}
@@ -84,17 +86,17 @@ func (c *Clusters) validate() error {
 	return nil
 }
 
-// options start a cluster of one kind.
-func (c *Clusters) options(kind harness.Kind, bins *harness.Binaries) harness.Options {
+// Options start a cluster of one kind.
+func (c *Clusters) Options(kind harness.Kind, bins *harness.Binaries) harness.Options {
 	opts := harness.Options{Kind: kind, Members: c.Members, Binaries: bins, Engine: c.Engine}
 	if !kind.Quartet() {
-		opts.Args = []string{fmt.Sprint("--quota-backend-bytes=", etcdQuotaBytes)}
+		opts.Args = []string{fmt.Sprint("--quota-backend-bytes=", EtcdQuotaBytes)}
 	}
 	return opts
 }
 
-// withBinaries calls a function with the programs, and then removes what had to be built.
-func (c *Clusters) withBinaries(do func(*harness.Binaries) error) error {
+// WithBinaries calls a function with the programs, and then removes what had to be built.
+func (c *Clusters) WithBinaries(do func(*harness.Binaries) error) error {
 	dir, err := os.MkdirTemp("", "bench-")
 	if err != nil {
 		return err
@@ -119,7 +121,7 @@ func DefaultConfig() Config {
 func (c *Config) AddFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&c.Endpoints, "endpoints", c.Endpoints, "comma-separated client addresses of a running cluster")
 	f.StringVar(&c.prefix, "prefix", defaultPrefix, "prefix of all keys at --endpoints, which must have no keys yet; an empty value selects the default")
-	c.addFlags(f)
+	c.AddClusterFlags(f)
 	f.StringSliceVar(&c.compared, "compare-engines", c.compared, "comma-separated storage engines to measure side by side, each in its own cluster; "+
 		"all selects this program's durable engines; without --targets, the clusters are compact")
 	f.Lookup("compare-engines").DefValue = "" // the help would show "[]"
@@ -140,10 +142,10 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 
 // Validate reads the lists of targets and engines, and reports every violation at once.
 func (c *Config) Validate() error {
-	errs := []error{c.validate(), c.validateEngines(), oneOf("workloads", workloadNames(), c.Workloads...), oneOf("at", []string{atAll, atLeader}, c.At),
-		atLeast("members", c.Members, 1), positive("conns", c.Conns), positive("clients", c.Clients), positive("rounds", c.Rounds),
-		positive("keys", c.Keys), atLeast("key-size", c.KeySize, 8), atLeast("value-size", c.ValueSize, 16),
-		positive("watchers", c.Watchers), atLeast("rate", c.Rate, 0)}
+	errs := []error{c.ParseTargets(), c.validateEngines(), OneOf("workloads", workloadNames(), c.Workloads...), OneOf("at", []string{atAll, AtLeader}, c.At),
+		AtLeast("members", c.Members, 1), Positive("conns", c.Conns), Positive("clients", c.Clients), Positive("rounds", c.Rounds),
+		Positive("keys", c.Keys), AtLeast("key-size", c.KeySize, 8), AtLeast("value-size", c.ValueSize, 16),
+		Positive("watchers", c.Watchers), AtLeast("rate", c.Rate, 0)}
 	if len(c.Endpoints) == 0 && len(c.Targets) == 0 {
 		errs = append(errs, errors.New("nothing to measure: set --endpoints to use a running cluster, or --targets to start clusters"))
 	}
@@ -166,7 +168,7 @@ func (c *Config) validateEngines() error {
 			engines = stored.DurableEngines()
 		}
 		for _, engine := range engines {
-			distinct = appendNew(distinct, engine)
+			distinct = AppendNew(distinct, engine)
 		}
 	}
 	c.compared = distinct
@@ -178,14 +180,14 @@ func (c *Config) validateEngines() error {
 	}
 	known := append(stored.DurableEngines(), stored.EngineMemory)
 	mixed := strings.Fields(strings.ReplaceAll(c.Engine, ",", " "))
-	return errors.Join(oneOf("engine", known, mixed...), oneOf("compare-engines", append(known, "all"), c.compared...))
+	return errors.Join(OneOf("engine", known, mixed...), OneOf("compare-engines", append(known, "all"), c.compared...))
 }
 
 // clusters returns the options of every cluster to start. With --compare-engines, each target of Quartet has one cluster
 // for each engine.
 func (c *Config) clusters(bins *harness.Binaries) (all []harness.Options) {
 	for _, kind := range c.Targets {
-		opts := c.options(kind, bins)
+		opts := c.Options(kind, bins)
 		if len(c.compared) == 0 || !kind.Quartet() {
 			all = append(all, opts)
 			continue
@@ -198,16 +200,8 @@ func (c *Config) clusters(bins *harness.Binaries) (all []harness.Options) {
 	return all
 }
 
-// checkClusters reads --targets, which must name only supported kinds, and checks --members.
-func (c *Clusters) checkClusters(membersMin int, supported ...harness.Kind) error {
-	err := c.validate()
-	if err == nil && len(c.Targets) == 0 {
-		err = errors.New("nothing to measure: set --targets to the clusters to start")
-	}
-	return errors.Join(err, oneOf("targets", supported, c.Targets...), atLeast("members", c.Members, membersMin))
-}
-
-func oneOf[S ~string](flag string, allowed []S, values ...S) (err error) {
+// OneOf returns an error for each value of a flag that is not allowed.
+func OneOf[S ~string](flag string, allowed []S, values ...S) (err error) {
 	for _, v := range values {
 		if !slices.Contains(allowed, v) {
 			err = errors.Join(err, fmt.Errorf("--%s %q: use one of %v", flag, v, allowed))
@@ -216,14 +210,16 @@ func oneOf[S ~string](flag string, allowed []S, values ...S) (err error) {
 	return err
 }
 
-func positive[N int | time.Duration](flag string, values ...N) error {
+// Positive returns an error unless all values of a flag are greater than 0.
+func Positive[N int | time.Duration](flag string, values ...N) error {
 	if len(values) > 0 && slices.Min(values) <= 0 {
 		return fmt.Errorf("--%s %v: must be greater than 0", flag, slices.Min(values))
 	}
 	return nil
 }
 
-func atLeast[N int | float64](flag string, value, least N) error {
+// AtLeast returns an error if the value of a flag is below its minimum.
+func AtLeast[N int | float64](flag string, value, least N) error {
 	if value < least {
 		return fmt.Errorf("--%s %v: must be at least %v", flag, value, least)
 	}

@@ -52,7 +52,7 @@ func TestCompareEnginesMeasuresEachEngineInItsOwnCluster(t *testing.T) {
 	program, err := harness.NewBinaries(dir).Of(t.Context(), harness.Compact)
 	must(t, err)
 	path := filepath.Join(dir, "results.csv")
-	cmd := Command()
+	cmd := Command(nil)
 	cmd.SetArgs([]string{"--quartet-binary", program, "--csv", path, "--compare-engines=all",
 		"--members=1", "--workloads=put", "--conns=1", "--clients=1", "--total=10"})
 	cmd.SetOut(t.Output())
@@ -75,7 +75,7 @@ func TestCompareEnginesMeasuresEachEngineInItsOwnCluster(t *testing.T) {
 
 func TestCompareEnginesStartsEtcdOnce(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.targets, cfg.compared = "split,etcd37", []string{"pebble", "memory"}
+	cfg.TargetList, cfg.compared = "split,etcd37", []string{"pebble", "memory"}
 	must(t, cfg.Validate())
 	var got []string
 	for _, opts := range cfg.clusters(nil) {

@@ -36,27 +36,29 @@ type Row struct {
 }
 
 // newRow summarizes the rounds of one workload on one target.
-func newRow(workload string, tg *target, samples []sample) Row {
+func newRow(workload string, tg *Target, samples []Sample) Row {
 	r := Row{Workload: workload, Target: tg.name, engines: tg.engines}
-	r.PerSecond = median(samples, perSecond)
-	r.Lowest, r.Highest = perSecond(samples[0]), perSecond(samples[0])
+	r.PerSecond = Median(samples, PerSecond)
+	r.Lowest, r.Highest = PerSecond(samples[0]), PerSecond(samples[0])
 	for _, s := range samples {
-		r.Lowest, r.Highest = min(r.Lowest, perSecond(s)), max(r.Highest, perSecond(s))
+		r.Lowest, r.Highest = min(r.Lowest, PerSecond(s)), max(r.Highest, PerSecond(s))
 		r.PeakRSS = max(r.PeakRSS, s.serverPeak)
 	}
-	r.P50 = median(samples, func(s sample) time.Duration { return s.p50 })
-	r.P99 = median(samples, func(s sample) time.Duration { return s.p99 })
-	r.P999 = median(samples, func(s sample) time.Duration { return s.p999 })
-	r.LeaderCPU = median(samples, func(s sample) time.Duration { return s.leaderCPU / time.Duration(s.ops) })
-	r.ServerCPU = median(samples, func(s sample) time.Duration { return s.serverCPU / time.Duration(s.ops) })
-	r.ClientCPU = median(samples, func(s sample) time.Duration { return s.clientCPU / time.Duration(s.ops) })
-	r.written = median(samples, func(s sample) float64 { return float64(s.serverWritten) / float64(s.ops) })
+	r.P50 = Median(samples, func(s Sample) time.Duration { return s.P50 })
+	r.P99 = Median(samples, func(s Sample) time.Duration { return s.P99 })
+	r.P999 = Median(samples, func(s Sample) time.Duration { return s.P999 })
+	r.LeaderCPU = Median(samples, func(s Sample) time.Duration { return s.LeaderCPU / time.Duration(s.Ops) })
+	r.ServerCPU = Median(samples, func(s Sample) time.Duration { return s.ServerCPU / time.Duration(s.Ops) })
+	r.ClientCPU = Median(samples, func(s Sample) time.Duration { return s.ClientCPU / time.Duration(s.Ops) })
+	r.written = Median(samples, func(s Sample) float64 { return float64(s.serverWritten) / float64(s.Ops) })
 	return r
 }
 
-func perSecond(s sample) float64 { return float64(s.ops) / s.took.Seconds() }
+// PerSecond returns the rate of the operations in a round.
+func PerSecond(s Sample) float64 { return float64(s.Ops) / s.Took.Seconds() }
 
-func median[S any, T cmp.Ordered](samples []S, of func(S) T) T {
+// Median returns the median of one figure of the samples. Of two middle values, it takes the higher.
+func Median[S any, T cmp.Ordered](samples []S, of func(S) T) T {
 	var values []T
 	for _, s := range samples {
 		values = append(values, of(s))
@@ -97,16 +99,16 @@ func addRatios(rows []Row) {
 func WriteMarkdown(w io.Writer, cfg Config, rows []Row) error {
 	caption := fmt.Sprintf("%d connections, %d clients, --at=%s, %d B keys, %d B values, median of %d\n\n",
 		cfg.Conns, cfg.Clients, cfg.At, cfg.KeySize, cfg.ValueSize, cfg.Rounds)
-	if len(cfg.Endpoints) == 0 || len(cfg.Targets) > 0 || cfg.targets != "" { // the size of a running cluster is unknown
+	if len(cfg.Endpoints) == 0 || len(cfg.Targets) > 0 || cfg.TargetList != "" { // the size of a running cluster is unknown
 		caption = fmt.Sprintf("%d members, %s", cfg.Members, caption)
 	}
 	const header = "workload | target | ops/s (spread) | × etcd (spread) | p50 | p99 | p99.9 | server CPU µs/op | × etcd | leader's CPU µs/op | client CPU µs/op | " +
 		"servers' peak MB | disk writes B/op | disk MB | engine"
-	return writeTable(w, caption, header, rows, func(r Row) string {
+	return WriteTable(w, caption, header, rows, func(r Row) string {
 		return fmt.Sprintf("%s | %s | %.0f (%.0f–%.0f) | %s | %s | %s | %s | %s | %s | %s | %.1f | %s | %s | %s | %s",
-			workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, r.speedRatios(),
-			latency(r.P50), latency(r.P99), latency(r.P999), known(micros(r.ServerCPU), 1), ratio(r.CPURatio),
-			known(micros(r.LeaderCPU), 1), micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0),
+			Workloads[r.Workload].title, r.Target, r.PerSecond, r.Lowest, r.Highest, r.speedRatios(),
+			latency(r.P50), latency(r.P99), latency(r.P999), known(Micros(r.ServerCPU), 1), ratio(r.CPURatio),
+			known(Micros(r.LeaderCPU), 1), Micros(r.ClientCPU), known(float64(r.PeakRSS)/(1<<20), 0),
 			known(r.written, 0), known(float64(r.dataBytes)/(1<<20), 0), cmp.Or(r.engines, "–"))
 	})
 }
@@ -125,8 +127,8 @@ func WriteCSV(w io.Writer, rows []Row) error {
 			daemonTLS = "false"
 		}
 		records = append(records, []string{r.Workload, r.Target, number(r.PerSecond), number(r.Lowest), number(r.Highest), number(r.SpeedRatio),
-			number(micros(r.P50)), number(micros(r.P99)), number(micros(r.ServerCPU)), number(r.CPURatio), number(micros(r.ClientCPU)),
-			strconv.FormatInt(r.PeakRSS, 10), number(micros(r.P999)), number(micros(r.LeaderCPU)),
+			number(Micros(r.P50)), number(Micros(r.P99)), number(Micros(r.ServerCPU)), number(r.CPURatio), number(Micros(r.ClientCPU)),
+			strconv.FormatInt(r.PeakRSS, 10), number(Micros(r.P999)), number(Micros(r.LeaderCPU)),
 			number(r.written), strconv.FormatInt(r.dataBytes, 10), r.engines, daemonTLS})
 	}
 	return out.WriteAll(records)
@@ -134,19 +136,19 @@ func WriteCSV(w io.Writer, rows []Row) error {
 
 // Plot draws the rows as SVG. Workloads differ too much for one scale, so each has its own.
 func Plot(w io.Writer, rows []Row) error {
-	var panels [][]panel
+	var panels [][]Panel
 	var targets []string
 	for i, r := range rows {
 		if i == 0 || r.Workload != rows[i-1].Workload {
-			panels = append(panels, []panel{{title: workloads[r.Workload].title}, {}, {}})
+			panels = append(panels, []Panel{{Title: Workloads[r.Workload].title}, {}, {}})
 		}
-		targets = appendNew(targets, r.Target)
+		targets = AppendNew(targets, r.Target)
 		row := panels[len(panels)-1]
-		row[0].add("ops/s", r.Target, r.PerSecond)
-		row[1].add("CPU, µs/op", r.Target, micros(r.ServerCPU))
-		row[2].add("p99, ms", r.Target, micros(r.P99)/1000)
+		row[0].Add("ops/s", r.Target, r.PerSecond)
+		row[1].Add("CPU, µs/op", r.Target, Micros(r.ServerCPU))
+		row[2].Add("p99, ms", r.Target, Micros(r.P99)/1000)
 	}
-	return writeSVG(w, targets, panels)
+	return WriteSVG(w, targets, panels)
 }
 
 func (r Row) speedRatios() string {
@@ -156,9 +158,10 @@ func (r Row) speedRatios() string {
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", r.SpeedRatio, r.LowestRatio, r.HighestRatio)
 }
 
-func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
+// Micros returns a duration in microseconds.
+func Micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-func latency(d time.Duration) string { return fmt.Sprintf("%.2f ms", micros(d)/1000) }
+func latency(d time.Duration) string { return fmt.Sprintf("%.2f ms", Micros(d)/1000) }
 
 func ratio(f float64) string { return known(f, 2) }
 
@@ -170,15 +173,15 @@ func known(f float64, digits int) string {
 	return strconv.FormatFloat(f, 'f', digits, 64)
 }
 
-// splitNote accompanies the results of a split cluster, which the harness starts without TLS.
-const splitNote = "The daemons of a split cluster ran without TLS, as with quartet up --split --tls=false."
+// SplitNote accompanies the results of a split cluster, which the harness starts without TLS.
+const SplitNote = "The daemons of a split cluster ran without TLS, as with quartet up --split --tls=false."
 
 // isSplit reports whether a target's name, which may end in an engine, is that of a split cluster.
 func isSplit(target string) bool { return strings.HasPrefix(target, string(harness.Split)) }
 
-// writeTable writes a caption and a Markdown table. In the header and in each row, " | " separates the cells.
-// If a cell names a split cluster, splitNote follows the table.
-func writeTable[R any](w io.Writer, caption, header string, rows []R, format func(R) string) error {
+// WriteTable writes a caption and a Markdown table. In the header and in each row, " | " separates the cells.
+// If a cell names a split cluster, SplitNote follows the table.
+func WriteTable[R any](w io.Writer, caption, header string, rows []R, format func(R) string) error {
 	text := fmt.Appendf(nil, "%s| %s |\n|%s\n", caption, header, strings.Repeat("---|", 1+strings.Count(header, "|")))
 	hasSplit := false
 	for _, r := range rows {
@@ -187,7 +190,7 @@ func writeTable[R any](w io.Writer, caption, header string, rows []R, format fun
 		hasSplit = hasSplit || slices.ContainsFunc(strings.Split(row, " | "), isSplit)
 	}
 	if hasSplit {
-		text = fmt.Appendf(text, "\n%s\n", splitNote)
+		text = fmt.Appendf(text, "\n%s\n", SplitNote)
 	}
 	_, err := w.Write(text)
 	return err

@@ -54,7 +54,7 @@ func openSandbox(ctx context.Context, cfg Config) (_ *sandbox, err error) {
 	s := &sandbox{root: fmt.Sprintf("%srun-%08x/", prefix, rand.Uint32()), config: plainClient()}
 	defer func() {
 		if err != nil {
-			closeAll(s.controls)
+			CloseAll(s.controls)
 		}
 	}()
 	if cfg.configure != nil {
@@ -113,7 +113,7 @@ func (s *sandbox) claim(ctx context.Context, prefix string) error {
 
 // close removes the run's keys and leases, even if ctx is canceled. It tries each endpoint, and the first one twice.
 func (s *sandbox) close(ctx context.Context) error {
-	defer closeAll(s.controls)
+	defer CloseAll(s.controls)
 	ctx = context.WithoutCancel(ctx)
 	err := s.remove(ctx, s.controls[0])
 	for i := 1; err != nil && i <= len(s.controls); i++ {
@@ -136,7 +136,7 @@ func (s *sandbox) remove(ctx context.Context, client *clientv3.Client) error {
 	s.mu.Lock()
 	leases := s.mu.leases
 	s.mu.Unlock()
-	return times(ctx, len(leases), revocationsMax, func(ctx context.Context, n int) error {
+	return Times(ctx, len(leases), revocationsMax, func(ctx context.Context, n int) error {
 		ctx, cancel := context.WithTimeout(ctx, callMax)
 		defer cancel()
 		_, err := client.Revoke(ctx, leases[n])
@@ -150,5 +150,5 @@ func (s *sandbox) remove(ctx context.Context, client *clientv3.Client) error {
 // removalAdvice names the shell command that deletes the keys of one run.
 func removalAdvice(root string) string {
 	return fmt.Sprintf("remove its keys with `etcdctl del --prefix -- '%s'` (its leases expire within %d minutes)",
-		strings.ReplaceAll(root, "'", `'\''`), leaseTTL/60)
+		strings.ReplaceAll(root, "'", `'\''`), LeaseTTL/60)
 }

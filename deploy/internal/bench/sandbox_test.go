@@ -66,7 +66,7 @@ func allKeys(t *testing.T, client *clientv3.Client) (keys []string, revision int
 
 // checkWorkloadsAreConfined runs every workload, and then reads the whole history, which also proves that it is not compacted.
 func checkWorkloadsAreConfined(t *testing.T, cfg Config, client *clientv3.Client) {
-	lease, err := client.Grant(t.Context(), leaseTTL)
+	lease, err := client.Grant(t.Context(), LeaseTTL)
 	must(t, err)
 	put, err := client.Put(t.Context(), "b/000007", "mine", clientv3.WithLease(lease.ID))
 	must(t, err)
@@ -102,7 +102,7 @@ func checkOneRunGetsThePrefix(t *testing.T, cfg Config) {
 	const runs = 8
 	var winner atomic.Pointer[sandbox]
 	refusals := make([]error, runs)
-	must(t, times(t.Context(), runs, runs, func(ctx context.Context, n int) error {
+	must(t, Times(t.Context(), runs, runs, func(ctx context.Context, n int) error {
 		s, err := openSandbox(ctx, cfg)
 		refusals[n] = err
 		if err == nil && winner.Swap(s) != nil {
@@ -140,7 +140,7 @@ func checkOthersKeysSurvive(t *testing.T, cfg Config, client *clientv3.Client) {
 }
 
 func checkChildReadsParentsKeys(t *testing.T, cfg Config, client *clientv3.Client) {
-	t.Setenv(startedVariable, strings.Join(cfg.Endpoints, ","))
+	t.Setenv(StartedVariable, strings.Join(cfg.Endpoints, ","))
 	cfg.Workloads = []string{"range-all"}
 	cfg.Conns = 1
 	cfg.Total = 1
@@ -182,7 +182,7 @@ func TestOnlyAStalledRoundIsCanceled(t *testing.T) {
 			if rate > 0 {
 				pause *= time.Duration(math.Ceil(1 / rate))
 			}
-			_, err := measure(t.Context(), Config{Rate: rate}, &target{sandbox: &s}, workload{run: func(ctx context.Context, _ *load) ([]time.Duration, error) {
+			_, err := Measure(t.Context(), Config{Rate: rate}, &Target{sandbox: &s}, Workload{Run: func(ctx context.Context, _ *Load) ([]time.Duration, error) {
 				for range 100 {
 					must(t, clock.Sleep(ctx, pause))
 					s.responses.Add(1)

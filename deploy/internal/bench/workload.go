@@ -14,30 +14,27 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// workload is one thing to measure. run returns one latency per operation.
-type workload struct {
+// Workload is one thing to measure. Run returns one latency per operation.
+type Workload struct {
 	title   string
-	prepare func(context.Context, *load) error
-	run     func(context.Context, *load) ([]time.Duration, error)
+	Prepare func(context.Context, *Load) error
+	Run     func(context.Context, *Load) ([]time.Duration, error)
 }
 
-// workloads by name, as --workloads takes them.
-var workloads = map[string]workload{
+// Workloads by name, as --workloads takes them.
+var Workloads = map[string]Workload{
 	"put":              {"put", nil, runPut},
-	"get":              {"get, linearizable", fill, runGet()},
-	"get-serializable": {"get, serializable", fill, runGet(clientv3.WithSerializable())},
-	"range-1000":       {"range of 1000 keys", fill, runRange(1000)},
-	"range-all":        {"range of all keys", fill, runRange(0)},
-	"txn-mixed":        {"txn, half read, half compare and put", fill, runTxnMixed},
+	"get":              {"get, linearizable", Fill, runGet()},
+	"get-serializable": {"get, serializable", Fill, runGet(clientv3.WithSerializable())},
+	"range-1000":       {"range of 1000 keys", Fill, runRange(1000)},
+	"range-all":        {"range of all keys", Fill, runRange(0)},
+	"txn-mixed":        {"txn, half read, half compare and put", Fill, runTxnMixed},
 	"txn-put":          {"txn of one put", nil, runTxnPut(1)},
 	"txn-64":           {"txn of 64 puts", nil, runTxnPut(64)},
-	"stm":              {"stm, read and write of one key", fill, runSTM},
+	"stm":              {"stm, read and write of one key", Fill, runSTM},
 	"watch":            {"watch, one writer, events delivered", openWatches, runWatch},
-	"watch-past":       {"watch of past events with prev_kv, events delivered", writePast, runWatchPast},
+	"watch-past":       {"watch of past events with prev_kv, events delivered", WritePast, RunWatchPast},
 	"keep-alive":       {"lease keep-alive", grantLeases, runKeepAlive},
-	// These need a cluster that "bench growth" has prepared, so --workloads does not offer them.
-	"roles":    {"a role with a permission and a user", nil, runRoles},
-	"catch-up": {"watch of one key from an old revision", readLastRevisions, runCatchUp},
 }
 
 func workloadNames() []string {
@@ -50,42 +47,42 @@ func usualWorkloads() []string {
 }
 
 const (
-	keyPrefix  = "b/"
+	KeyPrefix  = "b/"
 	watchedKey = "b-watched"
-	leaseTTL   = 3600
+	LeaseTTL   = 3600
 	// When filling:
 	putsPerTxn  = 100
 	bytesPerTxn = 512 << 10
-	fillers     = 8
+	Fillers     = 8
 )
 
-// key is the nth key, of the configured size.
-func (l *load) key(n int) string {
-	return fmt.Sprintf("%s%0*d", keyPrefix, l.cfg.KeySize-len(keyPrefix), n)
+// Key is the nth key, of the configured size.
+func (l *Load) Key(n int) string {
+	return fmt.Sprintf("%s%0*d", KeyPrefix, l.Config.KeySize-len(KeyPrefix), n)
 }
 
-func (l *load) anyKey() string { return l.key(rand.IntN(l.cfg.Keys)) }
+func (l *Load) anyKey() string { return l.Key(rand.IntN(l.Config.Keys)) }
 
-// fill writes every key that is missing.
-func fill(ctx context.Context, l *load) error {
-	cl := l.client(0)
-	have, err := cl.Get(ctx, keyPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
-	if err != nil || have.Count >= int64(l.cfg.Keys) {
+// Fill writes every key that is missing.
+func Fill(ctx context.Context, l *Load) error {
+	cl := l.Client(0)
+	have, err := cl.Get(ctx, KeyPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+	if err != nil || have.Count >= int64(l.Config.Keys) {
 		return err
 	}
-	perTxn := min(putsPerTxn, 1+bytesPerTxn/l.cfg.ValueSize)
-	return putBatches(ctx, cl, l.cfg.Keys, perTxn, fillers, func(n int) clientv3.Op { return clientv3.OpPut(l.key(n), l.value) })
+	perTxn := min(putsPerTxn, 1+bytesPerTxn/l.Config.ValueSize)
+	return PutBatches(ctx, cl, l.Config.Keys, perTxn, Fillers, func(n int) clientv3.Op { return clientv3.OpPut(l.Key(n), l.value) })
 }
 
-// putBatches runs the puts 0 to n-1 in concurrent transactions.
-func putBatches(ctx context.Context, client *clientv3.Client, n, perTxn, callers int, put func(n int) clientv3.Op) error {
-	return times(ctx, (n+perTxn-1)/perTxn, callers, func(ctx context.Context, i int) error {
-		return putBatch(ctx, client, i*perTxn, min((i+1)*perTxn, n), put)
+// PutBatches runs the puts 0 to n-1 in concurrent transactions.
+func PutBatches(ctx context.Context, client *clientv3.Client, n, perTxn, callers int, put func(n int) clientv3.Op) error {
+	return Times(ctx, (n+perTxn-1)/perTxn, callers, func(ctx context.Context, i int) error {
+		return PutBatch(ctx, client, i*perTxn, min((i+1)*perTxn, n), put)
 	})
 }
 
-// putBatch runs the puts first to end-1 in one transaction.
-func putBatch(ctx context.Context, client *clientv3.Client, first, end int, put func(n int) clientv3.Op) error {
+// PutBatch runs the puts first to end-1 in one transaction.
+func PutBatch(ctx context.Context, client *clientv3.Client, first, end int, put func(n int) clientv3.Op) error {
 	puts := make([]clientv3.Op, end-first)
 	for i := range puts {
 		puts[i] = put(first + i)
@@ -94,25 +91,25 @@ func putBatch(ctx context.Context, client *clientv3.Client, first, end int, put 
 	return err
 }
 
-// putRevisions creates revisions by writing the keys in turn.
-func (l *load) putRevisions(ctx context.Context, revisions, callers int) error {
-	return times(ctx, revisions, callers, func(ctx context.Context, n int) error {
-		_, err := l.client(n).Put(ctx, l.key(n%l.cfg.Keys), l.value)
+// PutRevisions creates revisions by writing the keys in turn.
+func (l *Load) PutRevisions(ctx context.Context, revisions, callers int) error {
+	return Times(ctx, revisions, callers, func(ctx context.Context, n int) error {
+		_, err := l.Client(n).Put(ctx, l.Key(n%l.Config.Keys), l.value)
 		return err
 	})
 }
 
-func runPut(ctx context.Context, l *load) ([]time.Duration, error) {
-	return each(ctx, l, func(ctx context.Context, w, _ int) error {
-		_, err := l.client(w).Put(ctx, l.anyKey(), l.value)
+func runPut(ctx context.Context, l *Load) ([]time.Duration, error) {
+	return Each(ctx, l, func(ctx context.Context, w, _ int) error {
+		_, err := l.Client(w).Put(ctx, l.anyKey(), l.value)
 		return err
 	})
 }
 
-func runGet(opts ...clientv3.OpOption) func(context.Context, *load) ([]time.Duration, error) {
-	return func(ctx context.Context, l *load) ([]time.Duration, error) {
-		return each(ctx, l, func(ctx context.Context, w, _ int) error {
-			_, err := l.client(w).Get(ctx, l.anyKey(), opts...)
+func runGet(opts ...clientv3.OpOption) func(context.Context, *Load) ([]time.Duration, error) {
+	return func(ctx context.Context, l *Load) ([]time.Duration, error) {
+		return Each(ctx, l, func(ctx context.Context, w, _ int) error {
+			_, err := l.Client(w).Get(ctx, l.anyKey(), opts...)
 			return err
 		})
 	}
@@ -120,21 +117,21 @@ func runGet(opts ...clientv3.OpOption) func(context.Context, *load) ([]time.Dura
 
 // runRange reads limit keys from the first one (0: all), in one answer. Ranges
 // are large, so fewer of them, from fewer callers.
-func runRange(limit int64) func(context.Context, *load) ([]time.Duration, error) {
+func runRange(limit int64) func(context.Context, *Load) ([]time.Duration, error) {
 	const share, callers = 100, 10
-	return func(ctx context.Context, l *load) ([]time.Duration, error) {
-		l.cfg.Clients = min(l.cfg.Clients, callers)
-		l.left.Store(int64(max(1, l.cfg.Total/share)))
-		return each(ctx, l, func(ctx context.Context, w, _ int) error {
-			_, err := l.client(w).Get(ctx, keyPrefix, clientv3.WithPrefix(), clientv3.WithLimit(limit))
+	return func(ctx context.Context, l *Load) ([]time.Duration, error) {
+		l.Config.Clients = min(l.Config.Clients, callers)
+		l.left.Store(int64(max(1, l.Config.Total/share)))
+		return Each(ctx, l, func(ctx context.Context, w, _ int) error {
+			_, err := l.Client(w).Get(ctx, KeyPrefix, clientv3.WithPrefix(), clientv3.WithLimit(limit))
 			return err
 		})
 	}
 }
 
-func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
-	return each(ctx, l, func(ctx context.Context, w, n int) error {
-		txn := l.client(w).Txn(ctx)
+func runTxnMixed(ctx context.Context, l *Load) ([]time.Duration, error) {
+	return Each(ctx, l, func(ctx context.Context, w, n int) error {
+		txn := l.Client(w).Txn(ctx)
 		key := l.anyKey()
 		if (w+n)%2 == 0 {
 			_, err := txn.Then(clientv3.OpGet(key)).Commit()
@@ -146,19 +143,19 @@ func runTxnMixed(ctx context.Context, l *load) ([]time.Duration, error) {
 }
 
 // runTxnPut puts so many neighbouring keys with each transaction.
-func runTxnPut(keys int) func(context.Context, *load) ([]time.Duration, error) {
-	return func(ctx context.Context, l *load) ([]time.Duration, error) {
-		return each(ctx, l, func(ctx context.Context, w, _ int) error {
-			first := rand.IntN(max(1, l.cfg.Keys-keys))
-			return putBatch(ctx, l.client(w), first, first+keys, func(n int) clientv3.Op { return clientv3.OpPut(l.key(n), l.value) })
+func runTxnPut(keys int) func(context.Context, *Load) ([]time.Duration, error) {
+	return func(ctx context.Context, l *Load) ([]time.Duration, error) {
+		return Each(ctx, l, func(ctx context.Context, w, _ int) error {
+			first := rand.IntN(max(1, l.Config.Keys-keys))
+			return PutBatch(ctx, l.Client(w), first, first+keys, func(n int) clientv3.Op { return clientv3.OpPut(l.Key(n), l.value) })
 		})
 	}
 }
 
-func runSTM(ctx context.Context, l *load) ([]time.Duration, error) {
-	return each(ctx, l, func(ctx context.Context, w, _ int) error {
+func runSTM(ctx context.Context, l *Load) ([]time.Duration, error) {
+	return Each(ctx, l, func(ctx context.Context, w, _ int) error {
 		key := l.anyKey()
-		_, err := concurrency.NewSTM(l.client(w), func(s concurrency.STM) error {
+		_, err := concurrency.NewSTM(l.Client(w), func(s concurrency.STM) error {
 			s.Put(key, s.Get(key))
 			return nil
 		}, concurrency.WithAbortContext(ctx))
@@ -167,10 +164,10 @@ func runSTM(ctx context.Context, l *load) ([]time.Duration, error) {
 }
 
 // openWatches of one key; they end with their clients.
-func openWatches(ctx context.Context, l *load) error {
-	l.watches = make([]clientv3.WatchChan, l.cfg.Watchers)
-	return times(ctx, l.cfg.Watchers, l.cfg.Conns, func(_ context.Context, i int) error {
-		l.watches[i] = l.client(i).Watch(ctx, watchedKey, clientv3.WithCreatedNotify())
+func openWatches(ctx context.Context, l *Load) error {
+	l.watches = make([]clientv3.WatchChan, l.Config.Watchers)
+	return Times(ctx, l.Config.Watchers, l.Config.Conns, func(_ context.Context, i int) error {
+		l.watches[i] = l.Client(i).Watch(ctx, watchedKey, clientv3.WithCreatedNotify())
 		if resp := <-l.watches[i]; resp.Err() != nil || !resp.Created {
 			return fmt.Errorf("create watch: %v", resp.Err())
 		}
@@ -180,9 +177,9 @@ func openWatches(ctx context.Context, l *load) error {
 
 // runWatch lets one writer put the key that all watchers watch, and in the end delete it. An
 // operation is a put's event delivered; its latency runs from before the put.
-func runWatch(ctx context.Context, l *load) ([]time.Duration, error) {
-	l.left.Store(int64(max(1, l.cfg.Total/l.cfg.Watchers)))
-	perWatcher := make([][]time.Duration, l.cfg.Watchers)
+func runWatch(ctx context.Context, l *Load) ([]time.Duration, error) {
+	l.left.Store(int64(max(1, l.Config.Total/l.Config.Watchers)))
+	perWatcher := make([][]time.Duration, l.Config.Watchers)
 	began := time.Now()
 	var wg sync.WaitGroup
 	for i, ch := range l.watches {
@@ -191,16 +188,16 @@ func runWatch(ctx context.Context, l *load) ([]time.Duration, error) {
 	value, puts := []byte(l.value), 0
 	for ; l.take(); puts++ {
 		binary.BigEndian.PutUint64(value, uint64(time.Since(began)))
-		if _, err := l.client(0).Put(ctx, watchedKey, string(value)); err != nil {
+		if _, err := l.Client(0).Put(ctx, watchedKey, string(value)); err != nil {
 			return nil, err
 		}
 	}
-	if _, err := l.client(0).Delete(ctx, watchedKey); err != nil || puts == 0 {
+	if _, err := l.Client(0).Delete(ctx, watchedKey); err != nil || puts == 0 {
 		return nil, err
 	}
 	wg.Wait()
 	latencies := slices.Concat(perWatcher...)
-	if want := puts * l.cfg.Watchers; len(latencies) != want {
+	if want := puts * l.Config.Watchers; len(latencies) != want {
 		return nil, fmt.Errorf("%d events delivered, want %d", len(latencies), want)
 	}
 	return latencies, ctx.Err()
@@ -218,35 +215,35 @@ func takeEvents(ch clientv3.WatchChan, began time.Time) (latencies []time.Durati
 	return latencies
 }
 
-// writePast puts keys as often as there are operations, one revision each.
-func writePast(ctx context.Context, l *load) error {
+// WritePast puts keys as often as there are operations, one revision each.
+func WritePast(ctx context.Context, l *Load) error {
 	const writers = 512
-	before, err := l.client(0).Get(ctx, keyPrefix, clientv3.WithCountOnly())
+	before, err := l.Client(0).Get(ctx, KeyPrefix, clientv3.WithCountOnly())
 	if err != nil {
 		return err
 	}
 	l.past = before.Header.Revision + 1
-	return l.putRevisions(ctx, l.cfg.Total, writers)
+	return l.PutRevisions(ctx, l.Config.Total, writers)
 }
 
-// runWatchPast has all watchers begin at once where writePast did, as after a restart of
+// RunWatchPast has all watchers begin at once where WritePast did, as after a restart of
 // what they were connected to. An operation is an event; its latency is since the beginning.
-func runWatchPast(ctx context.Context, l *load) ([]time.Duration, error) {
+func RunWatchPast(ctx context.Context, l *Load) ([]time.Duration, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	perWatcher := make([][]time.Duration, l.cfg.Watchers)
+	perWatcher := make([][]time.Duration, l.Config.Watchers)
 	began := time.Now()
 	g, ctx := errgroup.WithContext(ctx)
-	for i := range l.cfg.Watchers {
+	for i := range l.Config.Watchers {
 		g.Go(func() error {
-			for resp := range l.client(i).Watch(ctx, keyPrefix, clientv3.WithPrefix(), clientv3.WithRev(l.past), clientv3.WithPrevKV()) {
+			for resp := range l.Client(i).Watch(ctx, KeyPrefix, clientv3.WithPrefix(), clientv3.WithRev(l.past), clientv3.WithPrevKV()) {
 				if err := resp.Err(); err != nil {
 					return err
 				}
 				for range resp.Events {
 					perWatcher[i] = append(perWatcher[i], time.Since(began))
 				}
-				if len(perWatcher[i]) >= l.cfg.Total {
+				if len(perWatcher[i]) >= l.Config.Total {
 					return nil
 				}
 			}
@@ -258,10 +255,10 @@ func runWatchPast(ctx context.Context, l *load) ([]time.Duration, error) {
 }
 
 // grantLeases gives every caller a lease.
-func grantLeases(ctx context.Context, l *load) error {
-	l.leases = make([]clientv3.LeaseID, l.cfg.Clients)
-	return times(ctx, l.cfg.Clients, l.cfg.Conns, func(ctx context.Context, w int) error {
-		lease, err := l.client(w).Grant(ctx, leaseTTL)
+func grantLeases(ctx context.Context, l *Load) error {
+	l.leases = make([]clientv3.LeaseID, l.Config.Clients)
+	return Times(ctx, l.Config.Clients, l.Config.Conns, func(ctx context.Context, w int) error {
+		lease, err := l.Client(w).Grant(ctx, LeaseTTL)
 		if err == nil {
 			l.leases[w] = lease.ID
 		}
@@ -271,9 +268,9 @@ func grantLeases(ctx context.Context, l *load) error {
 
 // runKeepAlive renews a lease per caller as etcd's own benchmark does: each time
 // on a stream of its own.
-func runKeepAlive(ctx context.Context, l *load) ([]time.Duration, error) {
-	return each(ctx, l, func(ctx context.Context, w, _ int) error {
-		_, err := l.client(w).KeepAliveOnce(ctx, l.leases[w])
+func runKeepAlive(ctx context.Context, l *Load) ([]time.Duration, error) {
+	return Each(ctx, l, func(ctx context.Context, w, _ int) error {
+		_, err := l.Client(w).KeepAliveOnce(ctx, l.leases[w])
 		return err
 	})
 }

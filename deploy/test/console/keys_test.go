@@ -9,7 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/internal/pods"
+	"github.com/quartet-kv/quartet/deploy/test/benchmarks/pods"
 )
 
 func putKeys(p *page, c *clientv3.Client) {

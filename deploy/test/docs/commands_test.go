@@ -112,7 +112,11 @@ func TestDocs(t *testing.T) {
 		script := readText(t, "testdata/prelude.sh") + quote(t, readText(t, path), blocks)
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			t.Parallel()
-			runApart(t, program, script)
+			var env []string
+			if filepath.Base(path) == "bench.sh" {
+				env = []string{"BENCHMARKS=" + buildBenchmarks(t)}
+			}
+			runApart(t, program, script, env...)
 		})
 		if filepath.Base(path) == "migrating.sh" && tier.Etcd.Selected() {
 			t.Run("migrating.sh from etcd 3.7", func(t *testing.T) {
@@ -129,11 +133,20 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// adapt makes the only changes to what a reader types. The program is already installed, the
+// buildBenchmarks returns the program deploy/test/benchmarks. A walk has no build cache, so it cannot use "go run".
+func buildBenchmarks(t *testing.T) string {
+	path := filepath.Join(t.TempDir(), "benchmarks")
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", path, "../benchmarks").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return path
+}
+
+// adapt makes the only changes to what a reader types. The programs are already built, the
 // machines share one disk, and "set -e" would ignore a command that starts with "!".
 var adapt = strings.NewReplacer(
 	"make run", "quartet up", "go run ./deploy/cmd/quartet", "quartet", "go install ./deploy/cmd/quartet", "",
-	"/var/lib/quartet", "disks/$HOST", "\n! ", "\nfails ",
+	"go run ./deploy/test/benchmarks", "benchmarks", "/var/lib/quartet", "disks/$HOST", "\n! ", "\nfails ",
 )
 
 // quote replaces each quotation in a walk by its block, and marks that block as walked.

@@ -3,25 +3,26 @@ ready
 {{scaling: quartet bench}} --duration 1s | grep "^| get"
 test -z "$(etcdctl get "" --prefix --keys-only)"
 over
+benchmarks() { QUARTET_BINARY=$PWD/bin/quartet "$BENCHMARKS" "$@"; }
 # The measurements of the docs in short form: of two flags the later one counts.
 short="--targets compact --members 1 --rounds 1 --total 20 --conns 2 --clients 2 --keys 20 --watchers 2"
 {{benchmarks: --svg}} $short | grep '^| txn'
 grep -q '<svg' figures.svg
-{{performance: cmd/quartet bench scorecard}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
+{{performance: scorecard --rounds 3}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
 {{engines: --compare-engines}} --total 20 --conns 2 --clients 2 --keys 20 | grep '^| put | compact:pebble'
-quartet bench scorecard --targets compact --scenarios engine --rounds 1 --engine pebble --load-keys 100 --duration 200ms | grep "restart after a kill"
-quartet bench growth --targets compact --of keys --sizes 1000 --last 200ms --svg growth.svg | grep '^| keys'
+benchmarks scorecard --targets compact --scenarios engine --rounds 1 --engine pebble --load-keys 100 --duration 200ms | grep "restart after a kill"
+benchmarks growth --targets compact --of keys --sizes 1000 --last 200ms --svg growth.svg | grep '^| keys'
 grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
-quartet() { command quartet "$@" --help >/dev/null; }
+benchmarks() { "$BENCHMARKS" "$@" --help >/dev/null; }
 {{benchmarks: fanout,fleet}}
-{{benchmarks: bench backup}}
-{{benchmarks: bench counts}}
+{{benchmarks: benchmarks backup}}
+{{benchmarks: benchmarks counts}}
 {{performance: --scenarios capacity}}
 {{performance: --scenarios uncached-pages}}
 {{benchmarks: --scenarios distance}}
 {{benchmarks: --scenarios serial}}
-{{benchmarks: bench leases}}
+{{benchmarks: benchmarks leases}}
 {{benchmarks: --scenarios load,get}}
 {{benchmarks: --scenarios size}}
 {{benchmarks: --scenarios elasticity}}

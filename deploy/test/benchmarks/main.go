@@ -1,0 +1,29 @@
+// Command benchmarks runs the measurements for developers, which docs/internals/benchmarks.md describes. Each subcommand
+// starts its own clusters, and loads them with the code of "quartet bench". The servers run a quartet program that is
+// built from the source tree, unless --quartet-binary or QUARTET_BINARY names one.
+//
+// The subcommands describe their measurements as jobs, which runJobs runs on new clusters. To add a
+// measurement, add an entry to scenarios: the scorecard provides the flags, the rounds and the table.
+//
+// The tests of this package also compare the costs of an operation with testdata/baseline.json.
+package main
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+)
+
+func main() {
+	root := &cobra.Command{
+		Use:               "benchmarks",
+		Short:             "Measure Quartet on new clusters, beside etcd or an older Quartet",
+		SilenceUsage:      true,
+		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
+	}
+	root.AddCommand(backupCommand(), countsCommand(), gatewaysCommand(), growthCommand(),
+		leasesCommand(), meanwhileCommand(), migrateCommand(), scorecardCommand())
+	if root.Execute() != nil {
+		os.Exit(1)
+	}
+}

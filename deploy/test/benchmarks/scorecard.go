@@ -1,0 +1,306 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/deploy/internal/bench"
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
+)
+
+// scorecard is the configuration of "benchmarks scorecard".
+type scorecard struct {
+	bench.Clusters
+	previous      string // the program of an older Quartet, or empty
+	scenarios     []string
+	rounds        int
+	duration      time.Duration
+	loadKeys      int
+	objects       int
+	nodes         int
+	podSize       string
+	fleetWatchers int
+	podBytes      uint64 // parsed from podSize by check
+}
+
+func defaultScorecard() scorecard {
+	return scorecard{
+		Clusters:  bench.Clusters{Members: 3, Engine: "badger", TargetList: "compact,split,etcd37,etcd34"},
+		scenarios: defaultScenarioNames(), rounds: 3, duration: 15 * time.Second, loadKeys: 1_000_000, objects: 50_000, podSize: "1GB",
+		nodes: 130_000, fleetWatchers: 100_000,
+	}
+}
+
+func scorecardCommand() *cobra.Command {
+	c := defaultScorecard()
+	cmd := &cobra.Command{
+		Use:   "scorecard",
+		Short: "Compare CPU, memory, disk writes, latency and failover with etcd and with an older Quartet",
+		Long: `Runs each scenario on a new cluster of each target, in turn, and prints the median of the rounds.
+CPU is the user and system time of all server processes. Memory is the sum of their peak anonymous
+memory. Disk is the number of bytes that they sent to the storage layer. Linux only.
+
+The kubernetes scenario updates and lists random values of 8 KiB over mutual TLS, with three watches
+and a compaction every 10 s. The pods scenario does the same with generated pods of 8 to 20 KB.
+A split cluster runs every scenario without TLS, which favors that cluster.
+The nodes scenario renews the Lease objects of --nodes nodes with conditional puts, also with three
+watches and compaction, but without TLS.
+The size scenario runs only if --scenarios names it. It loads one member with --pod-bytes of pods and
+times a restart, a snapshot, a restore, a compaction and a new member's copy. Allow five times that
+size on disk. The copy lasts until the new member serves reads, which a retry in etcd can delay by 7 s.
+The engine scenario also runs only on request. It measures one member with --load-keys keys and --engine.
+
+The serial scenario profiles the leader. It reports the CPU time per operation of the busiest stage that
+runs on one goroutine or under one lock, and logs the other stages. That time limits the rate on any
+number of cores. etcd has no such stage for lists.
+
+The fanout, fleet, capacity, hotkeys and elasticity scenarios also run on etcd 3.7 with its proxy. In fanout,
+each connection has 5 watchers of one prefix. In fleet, there are 20 watchers for each connection, and a
+fifth of the connections are JSON clients with one watcher. The capacity scenario saturates 1, 2 and 4
+gateways that have a fifth of a core each. It creates cgroups, so it needs root and runs only if
+--scenarios names it. The elasticity scenario goes from one gateway to three behind a TCP balancer,
+restarts each and goes back, under compaction. In hotkeys, 1 and 4 gateways each serve 500 gets and lists
+per second of 50 prefixes. The data is ten times their cache, and 200 puts per second go to all keys.
+
+The uncached-pages, uncached-gets, large-updates and feed scenarios use three separate gateways with
+caches of 64 MiB, which are added to compact members. The first three use 20,000 random values of 8 KiB,
+and the column "member" shows compact members of this build without added gateways. The members' CPU is
+that of all processes except separate gateways. The large-updates and feed scenarios have three watches
+and compaction. The feed scenario counts the bytes that a gateway receives while another one updates pods.
+
+The distance scenario delays the traffic between members by a round trip of 40 ms, and each sync by 5 ms.
+It measures small requests without and with auth, and large puts. It needs strace, and runs only on request.
+
+The flood scenario sends large puts and then large lists to the leader on one connection. Two quiet
+clients each make 50 conditional updates per second, and keep ten leases of 2 s alive.
+
+The failover scenario kills the leader, which in a split cluster is one consensusd. Election timeouts
+are random, so its median needs ten rounds or more. The repair scenario restarts the leader with an
+empty directory and --self-heal. It runs only on this build.
+
+Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
+the better of etcd 3.7 and 3.4. In the rows marked ‡, it is to the column "member". With the default
+flags the run takes two to three hours.`,
+		Example: "  go run ./deploy/test/benchmarks scorecard --previous-binary old/quartet\n" +
+			"  go run ./deploy/test/benchmarks scorecard --scenarios put --targets compact,etcd37",
+		Args: cobra.NoArgs,
+		RunE: bench.RunAndWrite(&c, &c.Clusters, runScorecard, func(w io.Writer, _ scorecard, lines []scoreLine) error { return writeScorecard(w, lines) }),
+	}
+	f := cmd.Flags()
+	c.AddClusterFlags(f)
+	f.StringVar(&c.previous, "previous-binary", "", "an older quartet program to measure as well")
+	f.StringSliceVar(&c.scenarios, "scenarios", c.scenarios, "scenarios to run, in order")
+	f.IntVar(&c.rounds, "rounds", c.rounds, "number of rounds of each scenario")
+	f.DurationVar(&c.duration, "duration", c.duration, "duration of each measurement; below 15s it can miss flushes and merges")
+	f.IntVar(&c.loadKeys, "load-keys", c.loadKeys, "number of keys that the load and engine scenarios write")
+	f.IntVar(&c.objects, "objects", c.objects, "number of keys in the kubernetes and pods scenarios")
+	f.IntVar(&c.nodes, "nodes", c.nodes, "number of Lease objects in the nodes scenario")
+	f.StringVar(&c.podSize, "pod-bytes", c.podSize, "total size of the pods that the size scenario writes")
+	f.IntVar(&c.fleetWatchers, "fleet-watchers", c.fleetWatchers, "number of watchers in the fleet scenario; the fanout scenario has a tenth of them")
+	return cmd
+}
+
+// check reports every invalid flag, and reads the list of targets and --pod-bytes.
+func (c *scorecard) check() (err error) {
+	if c.podBytes, err = humanize.ParseBytes(c.podSize); err != nil || c.podBytes == 0 {
+		err = fmt.Errorf("--pod-bytes %q: use a size such as 500MB or 10GB", c.podSize)
+	}
+	return errors.Join(err, bench.Positive("objects", c.objects), bench.AtLeast("nodes", c.nodes, nodeClients),
+		bench.AtLeast("fleet-watchers", c.fleetWatchers, fleetWatchersMin),
+		checkClusters(&c.Clusters, 1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
+		bench.OneOf("scenarios", scenarioNames(), c.scenarios...), bench.Positive("rounds", c.rounds), bench.Positive("duration", c.duration), bench.Positive("load-keys", c.loadKeys))
+}
+
+// contender is one program in one deployment mode.
+type contender struct {
+	column string
+	kind   harness.Kind
+	bins   *harness.Binaries
+}
+
+func (c contender) name() string {
+	if c.column == previousColumn || c.column == proxyColumn || c.column == memberColumn {
+		return string(c.kind) + ", " + c.column
+	}
+	return string(c.kind)
+}
+
+// The columns of Quartet's programs, of compact members without the separate gateways of a scenario, and of etcd 3.7
+// with its gRPC proxy. The other columns are named by their kind.
+const (
+	presentColumn  = "quartet"
+	previousColumn = "previous"
+	memberColumn   = "member"
+	proxyColumn    = "proxy"
+)
+
+// contenders returns what a scenario runs on.
+func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
+	all := contendersOf(c.Targets, bins, c.previous)
+	if s.proxy && slices.Contains(c.Targets, harness.Etcd37) {
+		all = append(all, contender{proxyColumn, harness.Etcd37, bins})
+	}
+	if s.separate && !s.fronts && slices.ContainsFunc(c.Targets, harness.Kind.Quartet) {
+		all = append(all, contender{memberColumn, harness.Compact, bins})
+	}
+	return slices.DeleteFunc(all, func(who contender) bool {
+		return who.kind == harness.Split && !s.split || s.selfHeal && who.column != presentColumn ||
+			s.fronts && !who.kind.Quartet() && who.column != proxyColumn
+	})
+}
+
+// contendersOf returns a contender for each target, and a second one for each target of Quartet if
+// previous names an older program.
+func contendersOf(targets []harness.Kind, bins *harness.Binaries, previous string) (all []contender) {
+	for _, kind := range targets {
+		if !kind.Quartet() {
+			all = append(all, contender{string(kind), kind, bins})
+			continue
+		}
+		all = append(all, contender{presentColumn, kind, bins})
+		if previous != "" {
+			older := harness.NewBinaries("")
+			older.Quartet = previous
+			all = append(all, contender{previousColumn, kind, older})
+		}
+	}
+	return all
+}
+
+// scoreLine is one row of the scorecard: a figure of one deployment mode, by column.
+type scoreLine struct {
+	score
+	mode   harness.Kind
+	values map[string]float64
+}
+
+// runScorecard runs all scenarios, even if a contender fails one. It returns the completed rounds beside the errors.
+func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []scoreLine, err error) {
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	err = c.WithBinaries(func(bins *harness.Binaries) (failed error) {
+		for _, name := range c.scenarios {
+			s := scenarios[slices.Index(scenarioNames(), name)]
+			if c.Members < s.membersMin {
+				log.Warn("the cluster is too small; skipping the scenario", "scenario", name, "members_min", s.membersMin)
+				continue
+			}
+			contenders := c.contenders(s, bins)
+			if len(contenders) == 0 {
+				log.Warn("the scenario runs on none of the targets; skipping it", "scenario", name)
+				continue
+			}
+			var jobs []job[[]float64]
+			for _, who := range contenders {
+				jobs = append(jobs, c.trialJob(s, who))
+			}
+			rounds, err := runJobs(ctx, &c.Clusters, log, c.rounds, jobs)
+			if failed = errors.Join(failed, err); ctx.Err() != nil {
+				break
+			}
+			lines = append(lines, scoreLines(s.figures, contenders, rounds)...)
+		}
+		return failed
+	})
+	return lines, err
+}
+
+// scoreLines reduces the rounds of each contender to one value per figure. Every line has the values of etcd and
+// of the member column. A contender without a completed round has no values.
+func scoreLines(figures []score, contenders []contender, rounds [][][]float64) (lines []scoreLine) {
+	var modes []harness.Kind
+	for _, who := range contenders {
+		if who.column == presentColumn {
+			modes = append(modes, who.kind)
+		}
+	}
+	if len(modes) == 0 {
+		modes = []harness.Kind{harness.Compact} // only etcd was measured
+	}
+	for _, mode := range modes {
+		for n, f := range figures {
+			line := scoreLine{score: f, mode: mode, values: make(map[string]float64)}
+			for i, who := range contenders {
+				if len(rounds[i]) > 0 && (who.kind == mode || !who.kind.Quartet() || who.column == memberColumn) {
+					line.values[who.column] = f.reduce(rounds[i], n)
+				}
+			}
+			lines = append(lines, line)
+		}
+	}
+	return lines
+}
+
+// reduce returns the median or the sum of the nth value of the rounds.
+func (s score) reduce(rounds [][]float64, n int) (sum float64) {
+	if !s.summed {
+		return bench.Median(rounds, func(values []float64) float64 { return values[n] })
+	}
+	for _, values := range rounds {
+		sum += values[n]
+	}
+	return sum
+}
+
+// reference returns the value that the line's ratios refer to, or 0 if it was not measured.
+func (l scoreLine) reference() float64 {
+	v37, v34 := l.values[string(harness.Etcd37)], l.values[string(harness.Etcd34)]
+	switch {
+	case l.againstMember:
+		return l.values[memberColumn]
+	case !l.betterEtcd:
+		return v37
+	case l.higherIsBetter || v37 == 0 || v34 == 0:
+		return max(v37, v34)
+	}
+	return min(v37, v34)
+}
+
+// writeScorecard writes the lines as a Markdown table.
+func writeScorecard(w io.Writer, lines []scoreLine) error {
+	var columns []string
+	for _, column := range []string{presentColumn, previousColumn, memberColumn, string(harness.Etcd37), proxyColumn, string(harness.Etcd34)} {
+		if slices.ContainsFunc(lines, func(l scoreLine) bool { _, ok := l.values[column]; return ok }) {
+			columns = append(columns, column)
+		}
+	}
+	return bench.WriteTable(w, "", "workload | mode | measure | "+strings.Join(columns, " | "), lines, func(l scoreLine) string {
+		cells := []string{l.workload, string(l.mode), l.measure}
+		if l.betterEtcd {
+			cells[2] += " †"
+		}
+		if l.againstMember {
+			cells[2] += " ‡"
+		}
+		for _, column := range columns {
+			cells = append(cells, l.cell(column))
+		}
+		return strings.Join(cells, " | ")
+	})
+}
+
+func (l scoreLine) cell(column string) string {
+	value, measured := l.values[column]
+	if !measured || math.IsNaN(value) {
+		return "–"
+	}
+	text := fmt.Sprintf("%.0f", value)
+	if value < 100 {
+		text = fmt.Sprintf("%.3g", value)
+	}
+	if reference := l.reference(); reference > 0 && (column == presentColumn || column == previousColumn) {
+		text += fmt.Sprintf(" (%.2f×)", value/reference)
+	}
+	return text
+}
