@@ -11,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 func diagnose(t *testing.T, args ...string) ([]finding, error) {
@@ -71,8 +72,8 @@ func TestToolsNeedAnEndpoint(t *testing.T) {
 }
 
 func TestJudgements(t *testing.T) {
-	member := func(name, host, trouble string) *gatewaypb.Member {
-		return &gatewaypb.Member{Name: name, Role: "follower", PeerUrls: []string{"http://" + host + ":2380"}, Trouble: trouble}
+	member := func(name, host string) *gatewaypb.Member {
+		return &gatewaypb.Member{Name: name, Role: "follower", PeerUrls: []string{"http://" + host + ":2380"}}
 	}
 	checks := func(c *gatewaypb.Cluster) []finding { return judgeCluster(judged(c))[1:] } // without the verdict
 	ms := func(n int) []time.Duration {
@@ -82,17 +83,15 @@ func TestJudgements(t *testing.T) {
 		found []finding
 		wrong []string
 	}{
-		"fast disk":  {[]finding{judgeSyncs(ms(2), 100*time.Millisecond)}, nil},
-		"slow disk":  {[]finding{judgeSyncs(ms(200), 100*time.Millisecond)}, []string{"disk"}},
-		"clock":      {[]finding{judgeClock("near", -time.Second), judgeClock("far", -time.Minute)}, []string{"far"}},
-		"well":       {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", ""), member("b", "h2", ""), member("c", "h3", "")}}), nil},
-		"one host":   {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", ""), member("b", "h1", "")}}), []string{"placement"}},
-		"a trial":    {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "127.0.0.1", ""), member("b", "127.0.0.1", "")}}), nil},
-		"unheard":    {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{{Name: "a", Role: "follower", Waits: "the leader does not hear it"}}}), []string{"network to a"}},
-		"upgrading":  {[]finding{judgeReleases([]*gatewaypb.Member{{Release: "0.1.0"}, {Release: "0.2.0"}})}, []string{"releases"}},
-		"outage":     {checks(&gatewaypb.Cluster{Outages: []*gatewaypb.Outage{{Process: "nats", Name: "bus:4222", Detail: "is silent"}}}), []string{"nats bus:4222"}},
-		"settings":   {checks(&gatewaypb.Cluster{Gateways: []*gatewaypb.Gateway{{Name: "f"}, {Name: "g", Differences: []string{"x"}}}}), []string{"settings of g"}},
-		"in trouble": {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1", "lost")}, Alarms: []string{"NOSPACE"}}), []string{"alarm", "member a"}},
+		"fast disk":   {[]finding{judgeSyncs(ms(2), 100*time.Millisecond)}, nil},
+		"slow disk":   {[]finding{judgeSyncs(ms(200), 100*time.Millisecond)}, []string{"disk"}},
+		"clock":       {[]finding{judgeClock("near", -time.Second), judgeClock("far", -time.Minute)}, []string{"far"}},
+		"well":        {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1"), member("b", "h2"), member("c", "h3")}}), nil},
+		"one host":    {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "h1"), member("b", "h1")}}), []string{"placement"}},
+		"a trial":     {checks(&gatewaypb.Cluster{Members: []*gatewaypb.Member{member("a", "127.0.0.1"), member("b", "127.0.0.1")}}), nil},
+		"upgrading":   {[]finding{judgeReleases([]*gatewaypb.Member{{Release: "0.1.0"}, {Release: "0.2.0"}})}, []string{"releases"}},
+		"finding":     {checks(withFinding(&gatewaypb.Cluster{}, diagnosis.NATSDown, "bus:4222", "is silent")), []string{"nats bus:4222"}},
+		"mild ticket": {checks(withFinding(&gatewaypb.Cluster{}, diagnosis.BackupLate, "", "is late")), nil},
 	} {
 		var wrong []string
 		for _, f := range c.found {
@@ -107,8 +106,8 @@ func TestJudgements(t *testing.T) {
 }
 
 func TestWeakerGuardIsAWarningInDoctorAndStatus(t *testing.T) {
-	c := &gatewaypb.Cluster{Gateways: []*gatewaypb.Gateway{{Name: "g", Weaknesses: []string{"--cors"}}}}
-	found := judgeCluster(judged(c))[1:]
+	c := withFinding(&gatewaypb.Cluster{}, diagnosis.WeakerGuard, "g", "--cors")
+	found := judgeCluster(c)[1:]
 	if found[0].Wrong || !found[0].Warning || found[0].Check != "guards of g" || found[0].Result != "--cors" {
 		t.Errorf("the findings are %+v", found)
 	}

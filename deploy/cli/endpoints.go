@@ -33,6 +33,8 @@ func (e *surveyed) remedy() string {
 	switch {
 	case e.waits:
 		return "keep it running; it serves by itself when the named cause is removed"
+	case errors.Is(e.err, errNoVerdict):
+		return "finish the upgrade; `quartet status` shows each member's release"
 	case e.leaderless():
 		return remedyNoLeader
 	default:
@@ -125,13 +127,13 @@ func clockDifference(ctx context.Context, endpoint string, secure *tls.Config) (
 func judgeCluster(c *gatewaypb.Cluster) (all []finding) {
 	all = append(all, finding{Check: "verdict", Wrong: c.Verdict.Problem != "", Result: verdictLine(c)})
 	for _, f := range c.Findings {
-		wrong := diagnosis.KindOf(f).Impairs
+		wrong := diagnosis.Impairs(f)
 		all = append(all, finding{Check: f.Subject, Wrong: wrong, Warning: !wrong && f.Severity != diagnosis.Info, Result: f.Detail, Remedy: f.Remedy})
 	}
 	voters, hosts := 0, map[string][]string{}
 	for _, m := range c.Members {
 		name := cmp.Or(m.Name, m.Id)
-		if m.Role != "joining" && diagnosis.MemberProblem(c, m) == "" {
+		if m.Role != diagnosis.RoleJoining && diagnosis.MemberProblem(c, m) == "" {
 			all = append(all, finding{Check: "member " + name, Result: fmt.Sprintf("%s, %d entries behind", m.Role, m.Behind)})
 		}
 		if diagnosis.IsVoter(m) {

@@ -84,7 +84,7 @@ func (r *retainer) run(ctx context.Context) error {
 		case done:
 			fmt.Fprintln(r.out, "the cluster has no members other than the named ones")
 			return nil
-		case errors.Is(err, rpctypes.ErrAuthFailed), errors.Is(err, rpctypes.ErrUserEmpty), errors.Is(err, rpctypes.ErrPermissionDenied):
+		case errors.Is(err, rpctypes.ErrAuthFailed), errors.Is(err, rpctypes.ErrUserEmpty), errors.Is(err, rpctypes.ErrPermissionDenied), errors.Is(err, errNoVerdict):
 			return err
 		case err == nil:
 			reason = ""
@@ -184,7 +184,7 @@ func nextRemoval(c *gatewaypb.Cluster, names []string) (*gatewaypb.Member, error
 			if problem != "" {
 				wait = fmt.Errorf("the member %q is not a healthy voter: it %s", m.Name, problem)
 			}
-		case m.Role == "leader":
+		case m.Role == diagnosis.RoleLeader:
 			leader = m
 		case problem != "":
 			unhealthy = m

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 const (
@@ -163,7 +164,7 @@ func (r *replacement) waitStopped(ctx context.Context, m *pb.Member) error {
 		switch {
 		case err != nil || row.Waits == "":
 			heard = time.Now()
-		case row.Role != "follower":
+		case row.Role != diagnosis.RoleFollower:
 			return fmt.Errorf("member %x is not a voter; remove it and add a new member instead", m.ID)
 		}
 		if heard.Sub(begun) > silentWithin {
@@ -182,7 +183,7 @@ func (r *replacement) status(ctx context.Context, id uint64) (*gatewaypb.Member,
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(now.Members, func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.Commit > 0 }) {
+	if !slices.ContainsFunc(now.Members, func(m *gatewaypb.Member) bool { return m.Role == diagnosis.RoleLeader && m.Commit > 0 }) {
 		return nil, errors.New("no leader is reachable")
 	}
 	i := slices.IndexFunc(now.Members, func(m *gatewaypb.Member) bool { return m.Id == fmt.Sprintf("%x", id) })

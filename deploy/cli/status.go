@@ -18,7 +18,6 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
@@ -28,6 +27,10 @@ const statusEvery = 2 * time.Second
 
 // clearScreen moves to the top of a terminal and clears what is below.
 const clearScreen = "\x1b[H\x1b[J"
+
+// errNoVerdict refuses an overview that lacks facts on which the verdict and the rule for stopping members rely.
+var errNoVerdict = errors.New("the gateway runs release 0.8.0 or older, and sends no verdict; " +
+	"use the quartet program of that release, or upgrade the cluster as docs/reference/upgrades.md describes")
 
 // statusCommand prints the overview of a cluster: once, repeatedly, or when the cluster is healthy.
 func statusCommand() *cobra.Command {
@@ -96,7 +99,7 @@ depend on the verdict.`,
 	return acceptEndpoints(cmd)
 }
 
-// askStatus returns the overview of the cluster, with all findings. A gateway that has never reached a store cannot
+// askStatus returns the overview of the cluster, which always has a verdict. A gateway that has never reached a store cannot
 // authenticate the caller, and refuses the overview. The error then includes the problems that the member reports to anybody.
 func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster, error) {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
@@ -107,8 +110,10 @@ func askStatus(ctx context.Context, client *clientv3.Client) (*gatewaypb.Cluster
 		problems <- member.GetErrors()
 	}()
 	now, err := gatewaypb.NewOverviewClient(client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
+	if err == nil && now.Verdict == nil {
+		err = errNoVerdict
+	}
 	if err == nil {
-		now.Findings = gatewayd.Findings(now)
 		return now, nil
 	}
 	err = fmt.Errorf("get the cluster status from %s: %w", strings.Join(client.Endpoints(), ","), withRemedy(err))
@@ -175,22 +180,16 @@ func notices(c *gatewaypb.Cluster) (all []string) {
 
 // memberRow returns a member's cells. A dash stands for a figure of a daemon that has not responded.
 func memberRow(c *gatewaypb.Cluster, m *gatewaypb.Member) string {
-	state := cmp.Or(m.Trouble, m.Waits, "healthy")
-	if state == "healthy" && diagnosis.MemberFinding(c, m) != nil {
-		state = "degraded; see below"
-	}
-	if m.Trouble == "" && m.Waits == "" && m.Role == "learner" {
-		state = "ready to be promoted"
-	}
-	raft, behind := fmt.Sprintf("%s\t%d", m.Role, m.Commit), "-"
-	// Releases before 0.4.0 do not set RaftRunning.
-	if m.Trouble != "" && !m.RaftRunning && m.Commit == 0 && m.Role != "joining" {
+	state := diagnosis.StateOf(c, m)
+	raft := fmt.Sprintf("%s\t%d", m.Role, m.Commit)
+	if state.Down {
 		raft = "down\t-"
 	}
+	behind := "-"
 	if m.Engine != "" {
 		behind = fmt.Sprint(m.Behind)
 	}
-	return strings.Join([]string{cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), raft, behind, state}, "\t")
+	return strings.Join([]string{cmp.Or(m.Name, m.Id), cmp.Or(m.Release, "-"), raft, behind, state.Text}, "\t")
 }
 
 // storeRow returns the cells of a member's store, which are dashes if the store has not responded.

@@ -9,6 +9,7 @@ import (
 	"github.com/rivo/uniseg"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // sampleStatus returns the status of a large cluster. Its second member and gateway have the name and the problem.
@@ -16,20 +17,25 @@ func sampleStatus(t *testing.T, name, problem string) string {
 	t.Helper()
 	member := func(name, role, problem string) *gatewaypb.Member {
 		return &gatewaypb.Member{
-			Name: name, Release: "0.4.0-dev", Role: role, Commit: 1234567890, Behind: 12, Trouble: problem, Warning: problem, Lessor: true,
+			Name: name, Release: "0.4.0-dev", Role: role, Term: 17, Commit: 1234567890, RaftRunning: true, Behind: 12, Trouble: problem, Lessor: true,
 			Engine: "badger", LiveBytes: 123e6, DataBytes: 579e6, DiskBytes: 789e6, Scrubbing: true, IndexRebuilds: 3,
 		}
 	}
 	load := &gatewaypb.GatewayLoad{Connections: 4321, Requests: 54321, Events: 654321}
 	load.Cache = &gatewaypb.CacheLoad{Hits: 1999, Misses: 1, Bytes: 123e6, CapacityBytes: 492e6}
+	var found diagnosis.List
+	found.Add(diagnosis.GatewayDown, name, problem)
+	found.Add(diagnosis.MemberDown, name, problem)
+	found.Add(diagnosis.SettingsDiffer, name, problem)
+	found.Add(diagnosis.RiskySetting, name, problem)
 	var out strings.Builder
 	err := writeStatus(&out, judged(&gatewaypb.Cluster{
 		Id: "8e9e05c52164694d", Term: 17, Revision: 9876543210, CompactRevision: 9876000000, Keys: 2500000, Leases: 10000, Advice: problem,
-		Members: []*gatewaypb.Member{member("a", "leader", ""), member(name, "follower", problem)},
-		Outages: []*gatewaypb.Outage{{Process: "gatewayd", Name: name, Detail: problem}},
+		Members:  []*gatewaypb.Member{member("a", "leader", ""), member(name, "follower", problem)},
+		Findings: found,
 		Gateways: []*gatewaypb.Gateway{
 			{Name: "a", Member: "a", Watchers: 7, Load: load, ClientUrls: []string{"http://127.0.0.1:2379"}},
-			{Name: name, Member: name, Watchers: 8, Load: load, Differences: []string{problem}, ClientUrls: []string{"https://" + name + ":2379", "https://10.0.0.2:2379"}},
+			{Name: name, Member: name, Watchers: 8, Load: load, ClientUrls: []string{"https://" + name + ":2379", "https://10.0.0.2:2379"}},
 		},
 	}), "table")
 	if err != nil {
@@ -73,7 +79,7 @@ func TestStatusHasOneLinePerGatewayAndKeepsThePatternsOfReleasedScripts(t *testi
 		})
 	}
 	var out strings.Builder
-	err := writeStatus(&out, judged(c), "table")
+	err := writeStatus(&out, withFinding(c, diagnosis.MemberDown, "m3", c.Members[2].Trouble), "table")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,12 +111,13 @@ b     -
 	}
 }
 
-func TestMiswiredMemberIsNotHealthy(t *testing.T) {
-	findings := []*gatewaypb.Finding{{Severity: "ticket", Kind: "wiring", Subject: "wiring of a"}, {Severity: "ticket", Kind: "log", Subject: "Raft log of b"}}
-	for name, healthy := range map[string]bool{"a": false, "b": false, "c": true} {
-		row := memberRow(&gatewaypb.Cluster{Findings: findings}, &gatewaypb.Member{Name: name})
-		if strings.HasSuffix(row, "healthy") != healthy {
-			t.Errorf("the row is %q", row)
-		}
+func TestRowAgreesWithTheVerdict(t *testing.T) {
+	c := healthyCluster()
+	c.Members[1].Behind = diagnosis.LagMax + 1
+	var out strings.Builder
+	err := writeStatus(&out, judged(c), "table")
+	want := regexp.MustCompile(`^Degraded: member m2 is catching up\n(?s:.*)\nm1 .* healthy\nm2 .* catching up\nm3 .* healthy\n`)
+	if err != nil || !want.MatchString(out.String()) {
+		t.Errorf("%v:\n%s", err, &out)
 	}
 }

@@ -67,7 +67,10 @@ func await(ctx context.Context, limit time.Duration, ask func(context.Context) (
 	}
 }
 
-// isRefusal reports whether an endpoint has rejected the client's flags, or is not a gateway of Quartet.
+// isRefusal reports whether an endpoint has rejected the client's flags, is too old, or is not a gateway of Quartet.
 func isRefusal(err error) bool {
-	return status.Code(err) == codes.Unimplemented || slices.ContainsFunc(refusals, func(text string) bool { return strings.Contains(err.Error(), text) })
+	if errors.Is(err, errNoVerdict) || status.Code(err) == codes.Unimplemented {
+		return true
+	}
+	return slices.ContainsFunc(refusals, func(text string) bool { return strings.Contains(err.Error(), text) })
 }

@@ -15,7 +15,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
@@ -28,84 +27,19 @@ func healthyCluster() *gatewaypb.Cluster {
 			Id: fmt.Sprint(i + 1), Name: fmt.Sprint("m", i+1), Role: role, Term: 4, Commit: 5000, Applied: 5000, Engine: "pebble", Lessor: i == 0, RaftRunning: true,
 		})
 	}
-	return c
+	return judged(c)
 }
 
-// judged completes the overview of an older release, as a survey does.
+// judged adds the verdict to an overview.
 func judged(c *gatewaypb.Cluster) *gatewaypb.Cluster {
-	c.Findings = gatewayd.Findings(c)
 	c.Verdict = diagnosis.Judge(c)
 	return c
 }
 
-func TestVerdictOnEachState(t *testing.T) {
-	type overview = gatewaypb.Cluster
-	finds := func(severity, kind string) func(*overview) {
-		return func(c *overview) { c.Findings = []*gatewaypb.Finding{{Severity: severity, Kind: kind}} }
-	}
-	outage := func(process, name string) func(*overview) {
-		return func(c *overview) {
-			c.Outages = []*gatewaypb.Outage{{Process: process, Name: name, Detail: "is silent"}}
-		}
-	}
-	const (
-		healthy  = "Healthy: 3 members, 1 gateway"
-		advisory = healthy + "; 1 finding needs attention"
-		degraded = "Degraded: the cluster serves, but 1 finding needs attention"
-		failing  = "Failing: 1 finding needs attention"
-		lagging  = "Degraded: member m2 is catching up"
-	)
-	for name, state := range map[string]struct {
-		change func(*overview)
-		want   string
-	}{
-		"past repair":     {func(c *overview) { c.Members[1].Repairs = []string{"repaired its store"} }, healthy},
-		"scrub":           {func(c *overview) { c.Members[1].Scrubbing = true }, healthy},
-		"mixed releases":  {func(c *overview) { c.Members[1].Release = "0.7.0" }, healthy},
-		"ready learner":   {func(c *overview) { c.Members[1].Role = "learner" }, healthy},
-		"busy store":      {func(c *overview) { c.Members[1].Behind = diagnosis.LagMax }, healthy},
-		"busy log":        {func(c *overview) { c.Members[1].Commit -= diagnosis.LagMax }, healthy},
-		"recent backup":   {finds("info", "backup"), healthy},
-		"late backup":     {finds("ticket", "backup"), advisory},
-		"warning":         {func(c *overview) { c.Members[1].Warning = "has no TLS" }, advisory},
-		"former gateway":  {outage("gatewayd", "g0"), advisory},
-		"silent gateway":  {outage("gatewayd", "g1"), degraded},
-		"NATS":            {outage("nats", "n"), degraded},
-		"trouble":         {func(c *overview) { c.Members[1].Trouble = "store is building its index" }, degraded},
-		"joining":         {func(c *overview) { c.Members[1].Role = "joining" }, degraded},
-		"unreached voter": {func(c *overview) { c.Members[1].Waits = "unreachable" }, degraded},
-		"unknown ticket":  {finds("ticket", "new"), degraded},
-		"unknown page":    {finds("page", "new"), failing},
-		"alarm":           {func(c *overview) { c.Alarms = []string{"NOSPACE"} }, failing},
-		"lessor outage":   {outage("leased", "l"), failing},
-		"lagging store":   {func(c *overview) { c.Members[1].Behind = diagnosis.LagMax + 1 }, lagging},
-		"lagging log":     {func(c *overview) { c.Members[1].Commit -= diagnosis.LagMax + 1 }, lagging},
-		"older term":      {func(c *overview) { c.Members[1].Term-- }, lagging},
-		"newer term":      {func(c *overview) { c.Members[1].Term++ }, lagging},
-		"no log":          {func(c *overview) { c.Members[1].Commit = 0 }, "Degraded: member m2 has not started"},
-		"no store":        {func(c *overview) { c.Members[1].Engine = "" }, "Degraded: member m2 has not started"},
-		"no leader":       {func(c *overview) { c.Members[0].Role = "follower" }, "Degraded: no leader is elected"},
-		"no lessor":       {func(c *overview) { c.Members[0].Lessor = false }, "Degraded: no lessor is primary"},
-		"follower without a leader": {func(c *overview) {
-			c.Members[1].Daemons = []*gatewaypb.Daemon{{Name: "consensusd", Trouble: "no leader"}}
-		}, "Degraded: member m2 is not ready (consensusd: no leader)"},
-		"former gateway of 0.8.0": {func(c *overview) {
-			outage("gatewayd", "g0")(c)
-			finds("ticket", "outage")(c)
-		}, advisory},
-		"no gateway": {func(c *overview) { c.Gateways = nil }, "Degraded: no gateway is registered"},
-		"new learner": {func(c *overview) {
-			c.Members[1].Role = "learner"
-			c.Members[1].Waits = "its log is behind"
-		}, "Degraded: member m2 is not ready (its log is behind)"},
-	} {
-		c := healthyCluster()
-		state.change(c)
-		got := judged(c).Verdict
-		if verdictLine(c) != state.want || (got.Problem == "") != strings.HasPrefix(state.want, "Healthy") {
-			t.Errorf("%s: the verdict is %+v, want %q", name, got, state.want)
-		}
-	}
+// withFinding adds a finding about the named part to an overview, and judges the overview.
+func withFinding(c *gatewaypb.Cluster, k diagnosis.Kind, name, detail string) *gatewaypb.Cluster {
+	(*diagnosis.List)(&c.Findings).Add(k, name, detail)
+	return judged(c)
 }
 
 func TestWaitEndsWithTheLastCompleteAttempt(t *testing.T) {
@@ -113,10 +47,8 @@ func TestWaitEndsWithTheLastCompleteAttempt(t *testing.T) {
 		cluster *gatewaypb.Cluster
 		err     error
 	}
-	healthy := attempt{cluster: judged(healthyCluster())}
-	degraded := attempt{cluster: healthyCluster()}
-	degraded.cluster.Members[1].Trouble = "not responding"
-	judged(degraded.cluster)
+	healthy := attempt{cluster: healthyCluster()}
+	degraded := attempt{cluster: withFinding(healthyCluster(), diagnosis.MemberDown, "m2", "not responding")}
 	down := attempt{err: errors.New("connection refused")}
 	for name, c := range map[string]struct {
 		attempts []attempt // any further attempt hangs
@@ -176,5 +108,20 @@ func TestOnlyWaitMakesTheVerdictTheExitStatus(t *testing.T) {
 	code, out := execute(t.Context(), "quartet", "status", healthy, "--wait=1h", "-w", "json")
 	if code != 0 || !json.Valid([]byte(out)) {
 		t.Errorf("status exits with %d, and prints\n%s", code, out)
+	}
+}
+
+func TestOverviewWithoutAVerdictIsRefusedAtOnce(t *testing.T) {
+	c := healthyCluster()
+	c.Verdict = nil
+	old := (&fixedOverview{cluster: c}).serve(t)
+	for _, command := range []string{
+		"status", "status -w json", "status --wait=1h",
+		"member ok-to-stop m2 --wait=1h", "member restart-order --wait=1h", "member retain m1 m2 --timeout=1h",
+	} {
+		code, out := execute(t.Context(), strings.Fields("quartet "+command+" --endpoints="+old)...)
+		if code == 0 || !strings.Contains(out, "0.8.0 or older") || !strings.Contains(out, "upgrade the cluster") {
+			t.Errorf("%s exits with %d, and prints\n%s", command, code, out)
+		}
 	}
 }

@@ -186,15 +186,10 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 		return cmp.Or(cmp.Compare(reachOf(a.cluster), reachOf(b.cluster)), cmp.Compare(runningMembers(a.cluster), runningMembers(b.cluster)))
 	})
 	c := best.cluster
-	found := diagnosis.List(c.Findings)
-	if c.Advice != "" {
-		c.Advice = s.adapt(c)
-		for _, f := range found {
-			if diagnosis.NoQuorum.Is(f) {
-				f.Remedy = c.Advice
-			}
-		}
+	if diagnosis.LacksQuorum(c) && len(s) > 1 {
+		adviseRecovery(c)
 	}
+	found := diagnosis.List(c.Findings)
 	for _, e := range s {
 		kind, detail := e.compare(best)
 		e.reported = detail != ""
@@ -208,17 +203,17 @@ func (s survey) report() (*gatewaypb.Cluster, error) {
 // joinLines returns text as one line.
 func joinLines(text string) string { return strings.NewReplacer(":\n", ": ", "\n", "; ").Replace(text) }
 
-// adapt returns the advice of an overview without a quorum, with what the survey knows beyond that gateway.
-func (s survey) adapt(c *gatewaypb.Cluster) string {
-	advice := c.Advice
-	if c.Epoch == 0 { // releases up to 0.7.0 advise a forced recovery when they are only cut off
-		advice = "The other members may be serving. Run quartet status with the endpoints of all members, start any stopped member, and check the network."
+// adviseRecovery extends the advice of an overview, after several endpoints have all reported no quorum. A finding that
+// has the advice as its remedy gets the extension too.
+func adviseRecovery(c *gatewaypb.Cluster) {
+	extended := strings.TrimSpace(c.Advice + " None of the given endpoints has reported a quorum. " +
+		`If members are permanently gone, "Recover from a lost quorum" in docs/troubleshooting.md says how to prove that.`)
+	for _, f := range c.Findings {
+		if diagnosis.NoQuorum.Is(f) && f.Remedy == c.Advice {
+			f.Remedy = extended
+		}
 	}
-	if len(s) > 1 {
-		advice += ` None of the given endpoints has reported a quorum. If members are permanently gone, "Recover from a lost quorum" in ` +
-			"docs/troubleshooting.md says how to prove that."
-	}
-	return advice
+	c.Advice = extended
 }
 
 // compare returns the kind and the detail of a finding if e fails in a way that the overview of best does not show. Otherwise
@@ -243,8 +238,7 @@ func (e *surveyed) compare(best *surveyed) (kind diagnosis.Kind, detail string) 
 	for _, f := range e.cluster.Findings {
 		known := slices.ContainsFunc(best.cluster.Findings, func(o *gatewaypb.Finding) bool { return o.Kind == f.Kind && o.Subject == f.Subject })
 		if f.Severity == diagnosis.Page && !known {
-			kind = diagnosis.KindOf(f).With(f.Remedy)
-			kind.Subject = diagnosis.EndpointFails.Subject
+			kind = diagnosis.Kind{Name: f.Name, Category: f.Kind, Severity: f.Severity, Subject: diagnosis.EndpointFails.Subject, Remedy: f.Remedy}
 			return kind, f.Subject + ": " + f.Detail
 		}
 	}
@@ -268,11 +262,11 @@ const (
 	reachesData
 )
 
-// reachOf returns the reach of the gateway that made an overview. Releases up to 0.6.0 send only the advice.
+// reachOf returns the reach of the gateway that made an overview.
 func reachOf(c *gatewaypb.Cluster) reach {
 	found := diagnosis.List(c.Findings)
 	switch {
-	case c.Advice != "" || found.Has(diagnosis.NoQuorum, diagnosis.NoLeader):
+	case diagnosis.LacksQuorum(c) || found.Has(diagnosis.NoLeader):
 		return reachesNoLeader
 	case found.Has(diagnosis.NoStore, diagnosis.ReadsFail):
 		return reachesLeader

@@ -53,13 +53,13 @@ func TestOnlyASecondQuorumPages(t *testing.T) {
 	outdatedView := ledBy(0, 3, 3, 30) // the members are in the next term, which the gateway has not seen yet
 	outdatedView.Members[1].Term, outdatedView.Members[2].Term = 4, 4
 	cutOff := ledBy(0, 3, 3, 30)
-	cutOff.Findings = []*gatewaypb.Finding{{Severity: "page", Kind: "leader"}}
+	cutOff.Findings = []*gatewaypb.Finding{{Severity: "page", Name: "leader"}}
 	for name, c := range map[string]struct {
 		other responses // beside an endpoint at which m2 leads three members in term 4
 		pages bool
 	}{
 		"the same leader":            {responses{ledBy(1, 3, 4, 40)}, false},
-		"release 0.8.0":              {responses{ledBy(1, 3, 4, 0)}, false},
+		"unknown leadership":         {responses{ledBy(1, 3, 4, 0)}, false},
 		"before a membership change": {responses{ledBy(1, 2, 4, 40)}, false},
 		"before an election":         {responses{ledBy(0, 3, 3, 30), ledBy(1, 3, 4, 40)}, false},
 		"before two elections":       {responses{ledBy(0, 3, 3, 30), ledBy(2, 3, 5, 50)}, false},
@@ -67,7 +67,7 @@ func TestOnlyASecondQuorumPages(t *testing.T) {
 		"cut off":                    {responses{cutOff}, false},
 		"earlier term":               {responses{ledBy(0, 1, 3, 30)}, true},
 		"later term":                 {responses{ledBy(0, 1, 9, 90)}, true},
-		"same term, 0.8.0":           {responses{ledBy(0, 1, 4, 0)}, true},
+		"same term":                  {responses{ledBy(0, 1, 4, 0)}, true},
 		"clone":                      {responses{ledBy(1, 3, 4, 41)}, true},
 	} {
 		first := responses{ledBy(1, 3, 4, 40)}

@@ -61,14 +61,14 @@ func overviewOf(id string, epoch, history uint64, running int, kinds ...string) 
 		c.Members = append(c.Members, &gatewaypb.Member{Name: fmt.Sprint("m", i), Role: "follower", RaftRunning: i < running})
 	}
 	for _, kind := range kinds {
-		f := &gatewaypb.Finding{Severity: "page", Kind: kind, Subject: kind, Detail: "fails"}
+		f := &gatewaypb.Finding{Severity: "page", Name: kind, Kind: kind, Subject: kind, Detail: "fails"}
 		if kind == "quorum" {
 			c.Advice = "run quartet member recover --force-new-cluster"
 			f.Remedy = c.Advice
 		}
 		c.Findings = append(c.Findings, f)
 	}
-	return &fixedOverview{cluster: c}
+	return &fixedOverview{cluster: judged(c)}
 }
 
 func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
@@ -77,9 +77,9 @@ func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
 		want  string // how status begins its finding about the other endpoint
 	}{
 		"healthy":             {overviewOf("a", 1, 7, 2), ""},
-		"release 0.7.0":       {overviewOf("a", 0, 0, 2), ""},
+		"unknown history":     {overviewOf("a", 0, 0, 2), ""},
 		"cut off":             {overviewOf("a", 1, 7, 1, "quorum"), "DEGRADED endpoint %s: is cut off"},
-		"cut off, 0.7.0":      {overviewOf("a", 0, 0, 1, "quorum"), "DEGRADED endpoint %s: is cut off"},
+		"too old":             {&fixedOverview{cluster: &gatewaypb.Cluster{Id: "a"}}, "DEGRADED endpoint %s: get the cluster status"},
 		"without a leader":    {overviewOf("a", 1, 7, 3, "leader"), "DEGRADED endpoint %s: is cut off"},
 		"without a store":     {overviewOf("a", 1, 7, 3, "stores"), "FAILING endpoint %s: stores: fails"},
 		"a page of its own":   {overviewOf("a", 1, 7, 1, "session"), "FAILING endpoint %s: session: fails"},
@@ -216,20 +216,13 @@ func TestDoctorDoesNotSurveyFrozenEndpoints(t *testing.T) {
 }
 
 func TestOnlySeveralEndpointsWithoutAQuorumLeadToTheRecovery(t *testing.T) {
-	first := overviewOf("a", 0, 0, 1, "quorum").serve(t)
-	second := overviewOf("a", 0, 0, 1, "quorum").serve(t)
+	first := overviewOf("a", 1, 7, 1, "quorum").serve(t)
+	second := overviewOf("a", 1, 7, 1, "quorum").serve(t)
 	for endpoints, want := range map[string]bool{first: false, first + "," + second: true} {
 		_, out := execute(t.Context(), "quartet", "status", endpoints)
-		if strings.Contains(out, "troubleshooting.md") != want || strings.Contains(out, "is cut off") {
+		if strings.Contains(out, "troubleshooting.md") != want || strings.Count(out, "--force-new-cluster") != 1 || strings.Contains(out, "is cut off") {
 			t.Errorf("the status of %s is\n%s", endpoints, out)
 		}
-	}
-}
-
-func TestForcedRecoveryThatRelease070AdvisesIsNotPrinted(t *testing.T) {
-	_, out := execute(t.Context(), "quartet", "status", overviewOf("a", 0, 0, 1, "quorum").serve(t))
-	if !strings.Contains(out, "FAILING quorum") || strings.Contains(out, "force") {
-		t.Errorf("status prints\n%s", out)
 	}
 }
 

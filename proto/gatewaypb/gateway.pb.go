@@ -87,14 +87,14 @@ type Cluster struct {
 	Outages   []*Outage `protobuf:"bytes,12,rep,name=outages,proto3" json:"outages,omitempty"`
 	// Certificates_expire is the Unix time at which the first certificate in use expires; 0 if no daemon reports one.
 	CertificatesExpire int64 `protobuf:"varint,13,opt,name=certificates_expire,json=certificatesExpire,proto3" json:"certificates_expire,omitempty"`
-	// Findings is sorted by severity, the worst first. Releases up to 0.6.0 send none.
+	// Findings is sorted by severity, the worst first.
 	Findings []*Finding `protobuf:"bytes,14,rep,name=findings,proto3" json:"findings,omitempty"`
-	// Epoch and history identify the history that the gateway follows. Each is 0 if it is unknown, and in releases up to 0.7.0.
+	// Epoch and history identify the history that the gateway follows. Each is 0 if it is unknown.
 	Epoch   uint64 `protobuf:"varint,15,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	History uint64 `protobuf:"fixed64,16,opt,name=history,proto3" json:"history,omitempty"`
-	// Leadership is the random ID that the leader of the term has drawn, or 0 if it is unknown. Releases up to 0.8.0 send
-	// neither this field nor the next.
-	Leadership    uint64   `protobuf:"fixed64,17,opt,name=leadership,proto3" json:"leadership,omitempty"`
+	// Leadership is the random ID that the leader of the term has drawn, or 0 if it is unknown.
+	Leadership uint64 `protobuf:"fixed64,17,opt,name=leadership,proto3" json:"leadership,omitempty"`
+	// Verdict is always set. The commands refuse an overview without it, which comes from release 0.8.0 or older.
 	Verdict       *Verdict `protobuf:"bytes,18,opt,name=verdict,proto3" json:"verdict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -340,7 +340,7 @@ type Finding struct {
 	Subject string `protobuf:"bytes,3,opt,name=subject,proto3" json:"subject,omitempty"`
 	Detail  string `protobuf:"bytes,4,opt,name=detail,proto3" json:"detail,omitempty"`
 	Remedy  string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
-	// Name identifies the finding's row in the catalogue of package diagnosis. Releases up to 0.8.0 send none.
+	// Name identifies the finding's row in the catalogue of package diagnosis.
 	Name          string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -529,10 +529,9 @@ type Member struct {
 	RunningRepair string `protobuf:"bytes,25,opt,name=running_repair,json=runningRepair,proto3" json:"running_repair,omitempty"`
 	// Warning describes a risk in the configuration of a member that works.
 	Warning string `protobuf:"bytes,26,opt,name=warning,proto3" json:"warning,omitempty"`
-	// Remedy is the next step for the trouble. Releases up to 0.7.0 send none.
+	// Remedy is the next step for the trouble.
 	Remedy string `protobuf:"bytes,27,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// Daemons has the member's consensusd, stored and leased, in this order. It is empty before the member has started.
-	// Releases up to 0.7.0 send neither this field nor the next.
 	Daemons []*Daemon `protobuf:"bytes,28,rep,name=daemons,proto3" json:"daemons,omitempty"`
 	// Compact is true if the daemons share one process.
 	Compact       bool `protobuf:"varint,29,opt,name=compact,proto3" json:"compact,omitempty"`
@@ -781,7 +780,7 @@ type Daemon struct {
 	Responds bool   `protobuf:"varint,2,opt,name=responds,proto3" json:"responds,omitempty"`
 	// Trouble says in a few words why a daemon that responds lags or does not serve.
 	Trouble string `protobuf:"bytes,3,opt,name=trouble,proto3" json:"trouble,omitempty"`
-	// Release is empty if the daemon does not respond, and for a separate stored or leased of a release up to 0.7.0.
+	// Release is empty if the daemon does not respond.
 	Release       string `protobuf:"bytes,4,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -859,7 +858,7 @@ type Gateway struct {
 	Differences []string `protobuf:"bytes,6,rep,name=differences,proto3" json:"differences,omitempty"`
 	// Weaknesses has one sentence for each flag that protects the client port less than at another gateway.
 	Weaknesses []string `protobuf:"bytes,7,rep,name=weaknesses,proto3" json:"weaknesses,omitempty"`
-	// Separate is true for a gateway that is not part of a member. Releases up to 0.7.0 send neither this field nor the next two.
+	// Separate is true for a gateway that is not part of a member.
 	Separate bool `protobuf:"varint,8,opt,name=separate,proto3" json:"separate,omitempty"`
 	// Release and nats are those of the gateway's last GatewayState.
 	Release       string `protobuf:"bytes,9,opt,name=release,proto3" json:"release,omitempty"`

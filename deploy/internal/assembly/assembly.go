@@ -24,6 +24,7 @@ import (
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 	"github.com/quartet-kv/quartet/services/lib/dial"
 	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/stored"
@@ -192,7 +193,7 @@ func AwaitFounders(ctx context.Context, gateway grpc.ClientConnInterface) error 
 	for ; limited.Err() == nil; time.Sleep(20 * time.Millisecond) {
 		cluster, err := gatewaypb.NewOverviewClient(gateway).Get(limited, &gatewaypb.GetRequest{})
 		late := func(m *gatewaypb.Member) bool {
-			return m.Name != "" && (m.Role == "joining" || (m.Role == "follower" && !m.RaftRunning))
+			return m.Name != "" && (m.Role == diagnosis.RoleJoining || (m.Role == diagnosis.RoleFollower && !m.RaftRunning))
 		}
 		if len(cluster.GetMembers()) > 0 && promoted == 0 && !slices.ContainsFunc(cluster.Members, late) {
 			promoted = slices.MaxFunc(cluster.Members, func(a, b *gatewaypb.Member) int { return cmp.Compare(a.Commit, b.Commit) }).Commit

@@ -68,7 +68,7 @@ func seeOverview(p *page) {
 	p.sees("#picture", `^Cluster Release \S+ 3 members .* share one process\. (m\d gatewayd \S+ req/s · \d+ watchers? consensusd [^·]+ stored badger · [^·]+ ?){3}$`)
 	p.click("#raft summary")
 	p.click("#gateways summary")
-	p.sees("#members", `^(m\d .*(leader|follower).*term \d+, committed \d.*applied \S+ 0 behind.*){3}`)
+	p.sees("#members", `^(m\d .*(leader|follower) Healthy .*term \d+, committed \d.*applied \S+ 0 behind.*){3}`)
 	p.sees("#gateways", `m1 \S+ 3 [1-9]\d* [\d.,]+ [\d.,]+`)
 	p.sees(".time-axis", `^(\d\d:\d\d:\d\d ?){3}$`)
 	p.press(".plot:nth-of-type(5) .area", kb.ArrowLeft)
@@ -106,7 +106,7 @@ func seeAlarm(p *page, c *clientv3.Client) {
 	p.must(maintenance.Alarm(p.ctx, alarm))
 	p.sees(".member:last-child", "^New member learner not started$")
 	p.click("#raft summary")
-	p.sees("#members .learner", "Not ready for promotion: the member has not started")
+	p.sees("#members .learner", "learner The member has not started")
 	p.sees("#health", "^Failing: .*NOSPACE")
 	p.look("alarm")
 	alarm.Action = pb.AlarmRequest_DEACTIVATE

@@ -117,7 +117,7 @@ func (o *observed) grow() {
 	o.look("five-members")
 }
 
-// seeUpgrade draws the cluster as if one store were old and lagging, as if it had no quorum, and as an old gateway describes it.
+// seeUpgrade draws the cluster as if one store were old and lagging, and as if it had no quorum.
 func (o *observed) seeUpgrade() {
 	o.open("#/none")
 	o.sees("#main", "does not exist")
@@ -128,14 +128,12 @@ func (o *observed) seeUpgrade() {
 			main.firstChild.append(...picture(cluster).flat().filter(Boolean))
 		}), true`))
 	}
-	draw(`Object.assign(cluster.members.find(m => m.name === 'm1').daemons[1], { release: '', trouble: '<i>behind' })`)
-	o.sees("#picture", `^Cluster Mixed releases: 0\.7\.0 or older, \S+ `)
-	o.sees(".member", `^m1 consensusd .*\d\.\d+\.\d\S* stored .* <i>behind 0\.7\.0 or older leased .* \d\.\d+\.\d\S*$`)
+	draw(`Object.assign(cluster.members.find(m => m.name === 'm1').daemons[1], { release: '0.9.0', trouble: '<i>behind' })`)
+	o.sees("#picture", `^Cluster Mixed releases: 0\.9\.0, \S+ `)
+	o.sees(".member", `^m1 consensusd .*\d\.\d+\.\d\S* stored .* <i>behind 0\.9\.0 leased .* \d\.\d+\.\d\S*$`)
 	o.look("upgrade")
-	draw(`cluster.advice = 'restore the quorum'; cluster.gateways.forEach(g => { g.nats = 'nats:4222' })`)
+	draw(`cluster.findings.push({ name: 'quorum' }); cluster.gateways.forEach(g => { g.nats = 'nats:4222' })`)
 	o.sees("#nats .tile.warn", "^NATS unknown without a quorum$")
-	draw(`cluster.members.forEach(m => delete m.daemons)`)
-	o.sees(".members", "^m1 m2 m3 m4 m5$")
 }
 
 // mergeHistories gives the page the responses of several gateways, as a balancer does. The third gateway is new.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // eventsKept limits the events in a journal.
@@ -58,11 +59,11 @@ func (j *journal) observe(c *gatewaypb.Cluster) {
 		j.observeDaemons(m)
 	}
 	for _, m := range c.Members {
-		if m.Role == "leader" && m.RaftRunning {
+		if m.Role == diagnosis.RoleLeader && m.RaftRunning {
 			j.change("leader", fmt.Sprint(m.Id, " ", c.Term), "accent", fmt.Sprintf("%s became the leader in term %d", m.Name, c.Term))
 		}
 	}
-	if c.Revision > 0 && c.Advice == "" { // only the stores of a quorum have current reports of the gateways
+	if c.Revision > 0 && !diagnosis.LacksQuorum(c) { // only the stores of a quorum have current reports of the gateways
 		j.observeGateways(c)
 	}
 	j.events = j.events[max(0, len(j.events)-eventsKept):]
@@ -94,7 +95,7 @@ func (j *journal) observeMembership(members []*gatewaypb.Member) {
 		name := cmp.Or(m.Name, "member "+m.Id)
 		names[m.Id] = name
 		state := "voter"
-		if m.Role == "learner" || m.Role == "joining" {
+		if !diagnosis.IsVoter(m) {
 			state = "learner"
 		}
 		if j.members != nil && j.members[m.Id] == "" {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 func healthyMember(name, role string) *gatewaypb.Member {
@@ -43,8 +44,8 @@ func TestJournalReportsEachChangeOnce(t *testing.T) {
 		{func() { c.Gateways = c.Gateways[:1] }, ""}, // the registration expires
 		{func() { c.Outages = nil }, ""},             // the stores forget the gateway
 		{func() { c.Outages = []*gatewaypb.Outage{{Process: "nats"}} }, "NATS stopped responding"},
-		{func() { c.Advice = "no quorum"; c.Outages = nil }, ""},
-		{func() { c.Advice = ""; c.Gateways = nil }, "NATS is back; gateway g1 stopped"},
+		{func() { c.Findings = []*gatewaypb.Finding{{Name: diagnosis.NoQuorum.Name}}; c.Outages = nil }, ""},
+		{func() { c.Findings = nil; c.Gateways = nil }, "NATS is back; gateway g1 stopped"},
 		{func() { c.Collected -= 2; c.Term-- }, ""}, // an outdated overview
 	} {
 		c.Collected++

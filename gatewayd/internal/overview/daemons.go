@@ -46,7 +46,7 @@ func consensusTrouble(m *gatewaypb.Member, a answers, commit uint64) string {
 		return "waiting for a Raft log"
 	case time.Duration(a.ordered.SlowestWrite) > logWriteMax:
 		return "disk stalled"
-	case m.Role == "follower" && m.Waits != "":
+	case m.Role == diagnosis.RoleFollower && m.Waits != "":
 		return "cut off from the leader"
 	case a.ordered.Leader == 0:
 		return "no leader"

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/cluster"
@@ -61,9 +60,9 @@ func (all *findings) addMember(m *gatewaypb.Member, trouble diagnosis.Kind) {
 	switch {
 	case m.Trouble != "":
 		all.Add(trouble, name, m.Trouble)
-	case m.Role == "joining":
+	case m.Role == diagnosis.RoleJoining:
 		all.Add(diagnosis.Joining, name, "does not vote yet: "+cmp.Or(m.Waits, "its promotion is pending"))
-	case m.Role != "learner":
+	case m.Role != diagnosis.RoleLearner:
 		all.Add(diagnosis.Network, name, m.Waits)
 	}
 }
@@ -71,7 +70,7 @@ func (all *findings) addMember(m *gatewaypb.Member, trouble diagnosis.Kind) {
 // addFailedReads names the cause of a failed linearizable read. /health shows the detail to anybody.
 func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
 	const effect = ", so its writes and linearizable reads fail"
-	leads := func(m *gatewaypb.Member) bool { return m.Role == "leader" && m.RaftRunning }
+	leads := func(m *gatewaypb.Member) bool { return m.Role == diagnosis.RoleLeader && m.RaftRunning }
 	switch {
 	case !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetRaftRunning):
 		all.Add(diagnosis.NoQuorum, "", "this gateway reaches no consensusd with a Raft log"+effect)
@@ -100,7 +99,7 @@ func (all *findings) addOtherLeaders(view cluster.View, addresses []string) {
 func (all *findings) addLinks(c *gatewaypb.Cluster, from *gatewaypb.Member, a answers) {
 	for _, to := range c.Members {
 		unreached := slices.ContainsFunc(a.ordered.GetUnreached(), func(id uint64) bool { return hex(id) == to.Id })
-		if unreached && to.RaftRunning && from.Role == "follower" && to.Role == "follower" {
+		if unreached && to.RaftRunning && from.Role == diagnosis.RoleFollower && to.Role == diagnosis.RoleFollower {
 			all.Add(diagnosis.Network, to.Name, from.Name+" cannot reach it, so an election may fail")
 		}
 	}
@@ -117,24 +116,4 @@ func (all *findings) addSpace(m *gatewaypb.Member, a answers) {
 	if quota > 0 && m.DataBytes > quota-quota/10 {
 		all.Add(diagnosis.QuotaLow, m.Name, fmt.Sprintf("%d%% is in use", m.DataBytes*100/quota))
 	}
-}
-
-// Complete returns the findings of an overview, with those that an older release does not send. Releases up to 0.8.0
-// do not say whether a silent gateway has left. Releases up to 0.6.0 send no findings, and only the text of an alarm.
-func Complete(c *gatewaypb.Cluster) []*gatewaypb.Finding {
-	if c.Verdict != nil {
-		return c.Findings
-	}
-	all := findings{slices.DeleteFunc(slices.Clone(c.Findings), func(f *gatewaypb.Finding) bool { return f.Kind == diagnosis.GatewayDown.Category })}
-	all.addOutages(c)
-	if len(c.Findings) == 0 {
-		for _, alarm := range c.Alarms {
-			all.addAlarm(strings.HasPrefix(alarm, "NOSPACE"), alarm)
-		}
-		for _, m := range c.Members {
-			all.addMember(m, diagnosis.MemberDown.With("read the member's log, and start any stopped daemon with its data"))
-		}
-		all.addSettings(c)
-	}
-	return all.Sorted()
 }

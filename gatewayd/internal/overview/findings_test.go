@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
@@ -43,5 +45,41 @@ func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: the findings are %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestKindsOfFindingsAboutTheOverview(t *testing.T) {
+	c := &gatewaypb.Cluster{
+		Members: []*gatewaypb.Member{
+			{Name: "new", Role: diagnosis.RoleJoining},
+			{Name: "unreached", Role: diagnosis.RoleFollower, Waits: "unreachable"},
+			{Name: "learner", Role: diagnosis.RoleLearner, Waits: "its log is behind"},
+			{Name: "risky", Role: diagnosis.RoleLeader, Warning: "has no TLS"},
+		},
+		Gateways: []*gatewaypb.Gateway{{Name: "registered", Differences: []string{"differs"}, Weaknesses: []string{"--cors"}}},
+		Outages: []*gatewaypb.Outage{
+			{Process: "gatewayd", Name: "registered", Detail: "is silent"},
+			{Process: "gatewayd", Name: "expired", Detail: "is silent"},
+			{Process: "nats", Name: "bus", Detail: "is silent"},
+			{Process: "leased", Name: "primary", Detail: "is missing"},
+		},
+	}
+	var found findings
+	for _, m := range c.Members {
+		found.addMember(m, diagnosis.Kind{})
+	}
+	found.addSettings(c)
+	found.addOutages(c)
+	var got []string
+	for _, f := range found.List {
+		got = append(got, f.Name+": "+f.Subject)
+	}
+	want := []string{
+		"joining: member new", "network: network to unreached",
+		"configuration: configuration of risky", "settings: settings of registered", "guards: guards of registered",
+		"gateway-down: gatewayd registered", "gateway-gone: gatewayd expired", "nats: nats bus", "lessor: leased primary",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the findings are %q, want %q", got, want)
 	}
 }

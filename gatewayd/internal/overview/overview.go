@@ -111,10 +111,10 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	summary.Outages = outagesOf(reports.States)
 	if readErr != nil {
 		summary.Advice = advice(view, all)
-		if summary.Advice != "" {
+		found.addFailedReads(summary, all)
+		if found.Has(diagnosis.NoQuorum) {
 			summary.Outages = nil // the other gateways may report to the stores that this one does not reach
 		}
-		found.addFailedReads(summary, all)
 	} else if lessorErr != nil {
 		detail := "is missing, keeps changing or cannot write, so keep-alives may fail, and leases and locks no longer expire"
 		summary.Outages = append(summary.Outages, &gatewaypb.Outage{Process: "leased", Name: "(the primary lessor)", Detail: detail})
@@ -302,13 +302,13 @@ func member(m *consensuspb.Member, a answers) *gatewaypb.Member {
 func role(m *consensuspb.Member, leader uint64) string {
 	switch {
 	case m.PendingVoter:
-		return "joining"
+		return diagnosis.RoleJoining
 	case m.Learner:
-		return "learner"
+		return diagnosis.RoleLearner
 	case m.Id == leader:
-		return "leader"
+		return diagnosis.RoleLeader
 	default:
-		return "follower"
+		return diagnosis.RoleFollower
 	}
 }
 

@@ -34,7 +34,7 @@ func (all *findings) addWiring(view cluster.View, daemons []answers) {
 					fmt.Sprintf("Restart that %s with %s %s. If the daemon belongs to %s, correct %s instead.", daemon, m.ConsensusAddress, flag, others[served].Name, relist))
 			}
 		}
-		const safely = ", but only after you have upgraded every consensusd beyond 0.6.0, written a key and waited 10 seconds. Correct one store at a time"
+		const safely = ", but only after you have written a key and waited 10 seconds. Correct one store at a time"
 		check("stored", "store", "first in --member-consensus"+safely, cluster.Member.GetStoreAddress, a.kept != nil, a.kept.GetMemberId())
 		// The call to the lessor of an unreachable leader is relayed, and may end at the next leader.
 		if a.lent == nil || (a.ordered != nil && m.Reachable) {

@@ -1,5 +1,6 @@
-// Package diagnosis defines the health of a cluster. It has the catalogue of findings, the verdict that follows from them,
-// and the rule for stopping members. The status, the doctor, the console and the alerts all use these definitions.
+// Package diagnosis defines the health of a cluster. It has the catalogue of findings, the state of a member, the
+// verdict that follows from both, and the rule for stopping members. The status, the doctor, the console and the alerts
+// all use these definitions.
 //
 // To add a finding, declare its Kind in catalogue.go, and pass that Kind to List.Add where the condition is detected.
 // Then regenerate docs/reference/findings.md with the command at its top.
@@ -49,19 +50,19 @@ func declare(k Kind) Kind {
 // Catalogue returns all kinds in the order of their declaration.
 func Catalogue() []Kind { return slices.Clone(catalogue) }
 
-// KindOf returns the kind of a finding. Releases up to 0.8.0 send no name, so their findings get the first kind with the
-// same category and severity. An unknown finding of a later release impairs the cluster if it is a page or a ticket.
-func KindOf(f *gatewaypb.Finding) Kind {
+// Impairs reports whether a finding prevents the verdict Healthy. A later release may send a finding that the catalogue
+// lacks, or has with another severity. Such a finding impairs the cluster if it is a page or a ticket.
+func Impairs(f *gatewaypb.Finding) bool {
 	for _, k := range catalogue {
-		if k.Severity == f.Severity && (k.Name == f.Name || (f.Name == "" && k.Category == f.Kind)) {
-			return k
+		if k.Is(f) && k.Severity == f.Severity {
+			return k.Impairs
 		}
 	}
-	return Kind{Name: f.Name, Category: f.Kind, Severity: f.Severity, Impairs: f.Severity == Page || f.Severity == Ticket}
+	return f.Severity == Page || f.Severity == Ticket
 }
 
 // Is reports whether f is of this kind.
-func (k Kind) Is(f *gatewaypb.Finding) bool { return KindOf(f).Name == k.Name }
+func (k Kind) Is(f *gatewaypb.Finding) bool { return f.Name == k.Name }
 
 // With returns the kind with a remedy for one case. An empty remedy keeps that of the catalogue.
 func (k Kind) With(remedy string) Kind {

@@ -42,7 +42,7 @@ func (s Stop) Check(c, before *gatewaypb.Cluster) error {
 	}
 	t := count(c, stopping, Leader(before).GetCommit(), slices.Contains(stopping, Leader(c)))
 	switch {
-	case t.healthy+len(t.problems) < t.quorum && !slices.ContainsFunc(c.Members, func(m *gatewaypb.Member) bool { return m.Role == "joining" }):
+	case t.healthy+len(t.problems) < t.quorum && !slices.ContainsFunc(c.Members, func(m *gatewaypb.Member) bool { return m.Role == RoleJoining }):
 		return fmt.Errorf("the quorum is %d of %s, so any such stop interrupts the service, and %w", t.quorum, english.Plural(t.voters, "voter", ""), ErrNever)
 	case t.healthy < t.quorum:
 		summary := fmt.Sprintf("%s would remain, and the quorum is %d", english.Plural(t.healthy, "healthy voter", ""), t.quorum)
@@ -61,7 +61,7 @@ func RestartOrder(c *gatewaypb.Cluster) (names []string) {
 		if unfit(c, m, 0, false) != "" {
 			return -1
 		}
-		return slices.Index([]string{"learner", "joining", "follower", "leader"}, m.Role)
+		return slices.Index([]string{RoleLearner, RoleJoining, RoleFollower, RoleLeader}, m.Role)
 	}
 	for _, m := range slices.SortedFunc(slices.Values(c.Members), func(a, b *gatewaypb.Member) int {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(name(a), name(b)))
@@ -79,7 +79,7 @@ func CheckView(c *gatewaypb.Cluster) error {
 			return errors.New(describe(f))
 		}
 	}
-	if c.Advice != "" || Leader(c) == nil { // releases up to 0.6.0 send no findings
+	if Leader(c) == nil {
 		return errors.New("the endpoint reaches no leader")
 	}
 	return nil
@@ -115,7 +115,7 @@ func count(c *gatewaypb.Cluster, stopping []*gatewaypb.Member, committed uint64,
 // The links between followers matter only for an election.
 func unfit(c *gatewaypb.Cluster, m *gatewaypb.Member, committed uint64, election bool) string {
 	problem := MemberProblem(c, m)
-	f := MemberFinding(c, m)
+	f := memberFinding(c, m)
 	if f == nil && election {
 		f = findAbout(c, Network, m)
 	}

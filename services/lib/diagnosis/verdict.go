@@ -1,7 +1,6 @@
 package diagnosis
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,7 +17,7 @@ const LagMax = 1000
 func Judge(c *gatewaypb.Cluster) *gatewaypb.Verdict {
 	findings := slices.DeleteFunc(List(c.Findings).Sorted(), func(f *gatewaypb.Finding) bool { return f.Severity == Info })
 	attention := english.Plural(len(findings), "finding needs", "findings need") + " attention"
-	worst := slices.IndexFunc(findings, func(f *gatewaypb.Finding) bool { return KindOf(f).Impairs })
+	worst := slices.IndexFunc(findings, Impairs)
 	v := &gatewaypb.Verdict{State: "Degraded", Problem: unsettled(c), Redundancy: redundancy(c)}
 	switch {
 	case worst >= 0 && findings[worst].Severity == Page:
@@ -62,49 +61,6 @@ func unsettled(c *gatewaypb.Cluster) string {
 	}
 }
 
-// MemberProblem returns why a member does not serve or has not caught up, or "". The text continues the member's name.
-func MemberProblem(c *gatewaypb.Cluster, m *gatewaypb.Member) string {
-	switch {
-	case m.Trouble != "" || m.Waits != "":
-		return "is not ready (" + cmp.Or(m.Trouble, m.Waits) + ")"
-	case m.Commit == 0 || m.Engine == "":
-		return "has not started"
-	case m.Term != c.Term || m.Behind > LagMax || m.Commit+LagMax < Leader(c).GetCommit():
-		return "is catching up"
-	}
-	for _, d := range m.Daemons {
-		if d.Trouble != "" {
-			return "is not ready (" + d.Name + ": " + d.Trouble + ")"
-		}
-	}
-	return ""
-}
-
-// MemberFinding returns a finding that makes a member unreliable although its daemons work, or nil.
-func MemberFinding(c *gatewaypb.Cluster, m *gatewaypb.Member) *gatewaypb.Finding {
-	return cmp.Or(findAbout(c, Wiring, m), findAbout(c, LogShort, m))
-}
-
-func findAbout(c *gatewaypb.Cluster, k Kind, m *gatewaypb.Member) *gatewaypb.Finding {
-	for _, f := range c.Findings {
-		if k.Is(f) && f.Subject == k.subject(m.Name) {
-			return f
-		}
-	}
-	return nil
-}
-
-// IsVoter reports whether a member counts towards the quorum.
-func IsVoter(m *gatewaypb.Member) bool { return m.Role == "leader" || m.Role == "follower" }
-
-// Leader returns the leader, or nil.
-func Leader(c *gatewaypb.Cluster) *gatewaypb.Member {
-	for _, m := range c.Members {
-		if m.Role == "leader" {
-			return m
-		}
-	}
-	return nil
-}
-
-func name(m *gatewaypb.Member) string { return cmp.Or(m.Name, m.Id) }
+// LacksQuorum reports whether the gateway that made an overview reaches no majority of the voters. The other members may
+// still serve, so such an overview says nothing about the leader, the other gateways or NATS.
+func LacksQuorum(c *gatewaypb.Cluster) bool { return List(c.Findings).Has(NoQuorum) }

@@ -2,12 +2,13 @@
 
 import { get, poll } from './api.js'
 import { byID } from './dom.js'
-import { health } from './health.js'
+import { levels } from './health.js'
 
 const samplesKeptSeconds = 3600
 const eventsKept = 50
 
 // status has the properties cluster, samples, events, since and error. It emits "change".
+// Each member of the cluster has its diagnosis.MemberState in the property state.
 export const status = new EventTarget()
 
 // Behind a balancer, each response may come from another gateway, and a new gateway has no history. mergeSamples
@@ -37,12 +38,13 @@ function publish(changes, level, text) {
 export function watchCluster(signal) {
   publish({ cluster: null, samples: [], events: [], since: Infinity, error: null }, '', '')
   poll(signal, async () => {
-    const { Cluster, Samples, Events, Since } = await get('cluster', {}, signal)
-    const { level, title } = health(Cluster)
+    const { Cluster, States, Samples, Events, Since } = await get('cluster', {}, signal)
+    // During an upgrade, a balancer may select a gateway of release 0.9.0, which sends no States.
+    for (const m of Cluster.members) m.state = States?.[m.id] ?? { Text: m.trouble }
     const samples = mergeSamples(status.samples, Samples ?? [])
     const events = mergeEvents(status.events, Events ?? [])
     const since = Math.min(status.since, Since ?? Cluster.collected)
-    publish({ cluster: Cluster, samples, events, since, error: null }, level, title)
+    publish({ cluster: Cluster, samples, events, since, error: null }, levels[Cluster.verdict.state], Cluster.verdict.state)
   }, error => {
     if (error.status === 403) publish({ cluster: null, error }, '', '')
     else publish({ error }, 'bad', error.status ? 'Status unavailable' : 'Not responding')

@@ -3,7 +3,7 @@
 import { status } from './cluster.js'
 import { el, refill } from './dom.js'
 import { count, duration, number, plural, size, time } from './format.js'
-import { health, isVoter, levels, trouble } from './health.js'
+import { lacksQuorum, levels } from './health.js'
 import { byName, picture } from './picture.js'
 import { Plot, series } from './plot.js'
 import { visible } from './text.js'
@@ -50,10 +50,10 @@ function eventItems(events) {
 }
 
 function banner(cluster) {
-  const { level, title, summary, redundancy } = health(cluster)
-  const leader = !cluster.advice && cluster.members.find(m => m.role === 'leader' && m.raft_running)
-  return el(`section.banner.${level}`,
-    el('div.heading', el('h1', `${title}: ${visible(summary)}`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
+  const { state, summary, redundancy } = cluster.verdict
+  const leader = !lacksQuorum(cluster) && cluster.members.find(m => m.role === 'leader' && m.raft_running)
+  return el(`section.banner.${levels[state]}`,
+    el('div.heading', el('h1', `${state}: ${visible(summary)}`), leader && el('span.soft', `Leader ${visible(leader.name)}, term ${cluster.term}`)),
     el('p', redundancy),
     cluster.findings.map(f => el(`div.notice.${levels[f.severity]}`,
       el('p', el('strong', `${visible(f.subject)}: `), visible(f.detail)),
@@ -81,7 +81,7 @@ function lastSeen(member, now) {
 
 function memberCard(m, now) {
   const silent = m.name && Number(m.last_seen) < Number(now)
-  const down = silent || m.trouble && !m.raft_running && m.role !== 'joining' // without its consensusd, a member has no role
+  const down = m.state.Down
   const facts = Object.entries({
     'Last seen': silent && lastSeen(m, now),
     'ID': m.id,
@@ -97,10 +97,9 @@ function memberCard(m, now) {
       m.lessor && el('span.badge', 'primary lessor'),
       m.running_repair && el('span.badge.warn', 'repairing'),
       down ? el('span.badge.bad', 'down') : el(m.role === 'leader' ? 'span.badge.accent' : 'span.badge', m.role)),
-    el('p.trouble.bad', trouble(m)),
+    el(m.state.Healthy ? 'p.member-state.soft' : 'p.member-state.bad', visible(m.state.Text)),
     el('dl', facts.map(([name, value]) => [el('dt', name), el('dd', value)])),
-    m.repairs.map(fact => el('p.soft', `This member ${fact}`)),
-    !isVoter(m) && el('p.soft', m.waits ? `Not ready for promotion: ${m.waits}` : 'Ready for promotion'))
+    m.repairs.map(fact => el('p.soft', `This member ${fact}`)))
 }
 
 function gatewayTable(gateways) {

@@ -2,7 +2,7 @@
 
 import { el } from './dom.js'
 import { count, number, size, sum } from './format.js'
-import { isVoter } from './health.js'
+import { isVoter, lacksQuorum } from './health.js'
 import { visible } from './text.js'
 import { bar } from './widgets.js'
 
@@ -12,20 +12,18 @@ const fullBarRateMin = 10
 const inOrder = (a, b) => a.localeCompare(b, 'en', { numeric: true })
 export const byName = (a, b) => !a.name - !b.name || inOrder(a.name, b.name)
 
-// A daemon that responds without a release is older than the field.
-const releaseOf = daemon => visible(daemon.release || '0.7.0 or older')
+const releaseOf = daemon => visible(daemon.release)
 const rate = n => `${number(n ?? 0)}/s`
 
 // picture draws a gatewaypb.Cluster. sample is the latest sample of the plots, if there is one.
 export function picture(cluster, sample) {
-  // A gateway of release 0.7.0 or older, which a balancer may select during an upgrade, describes no daemons.
-  const members = cluster.members.map(m => ({ daemons: [], ...m })).sort(byName)
+  const members = cluster.members.toSorted(byName)
   const gateways = gatewaysOf(cluster)
-  const running = [...members.flatMap(m => m.daemons.filter(d => m.release && d.responds)), ...gateways.filter(g => g.load && !g.down)]
+  const running = [...members.flatMap(m => m.daemons), ...gateways.filter(g => g.load)].filter(d => d.release)
   const releases = [...new Set(running.map(releaseOf))].sort(inOrder)
   const mixed = releases.length > 1
   const context = {
-    label: daemon => mixed && el(releaseOf(daemon) === releases.at(-1) ? 'p.release' : 'p.release.older', releaseOf(daemon)),
+    label: daemon => mixed && daemon.release && el(releaseOf(daemon) === releases.at(-1) ? 'p.release' : 'p.release.older', releaseOf(daemon)),
     busiest: Math.max(fullBarRateMin, ...gateways.map(g => g.load?.requests ?? 0)),
   }
   const hostOf = g => g.separate ? undefined : members.find(m => m.compact && m.name === g.member)
@@ -69,8 +67,8 @@ function gatewayTile(g, name, { label, busiest }) {
 function traffic(cluster, gateways, sample) {
   const outage = cluster.outages.find(o => o.process === 'nats')
   const servers = outage?.name ?? gateways.find(g => g.nats)?.nats
-  // Without a quorum, which the advice implies, the overview has no outages.
-  const nats = cluster.advice ? tile('NATS', { trouble: 'unknown without a quorum' }) : tile('NATS', { down: Boolean(outage) }, el('p', 'carries the changes'))
+  // Without a quorum, the overview has no outages.
+  const nats = lacksQuorum(cluster) ? tile('NATS', { trouble: 'unknown without a quorum' }) : tile('NATS', { down: Boolean(outage) }, el('p', 'carries the changes'))
   const arrow = (direction, ...label) => el(`div.arrow.${direction}`, el('div.label', label))
   return el('div.traffic',
     arrow('downward', el('b', rate(sample?.Writes)), ' writes'),
@@ -82,13 +80,13 @@ function traffic(cluster, gateways, sample) {
 }
 
 function memberBox(m, gateways, context) {
-  const down = m.daemons.length > 0 && m.daemons.every(d => !d.responds)
+  const down = m.state.Down && m.daemons.every(d => !d.responds) // while any daemon responds, the tiles show what has failed
   const facts = {
     consensusd: m.role === 'leader' ? [el('span.badge', 'leader'), ` term ${m.term}`] : m.role,
     stored: m.engine && [el('b.engine', visible(m.engine)), ` · ${size(m.disk_bytes)}`],
     leased: m.lessor ? el('span.badge', 'primary lessor') : 'standby',
   }
-  const daemonTile = d => tile(d.name, { down: !d.responds, trouble: d.trouble, release: m.release && context.label(d) }, el('p', facts[d.name]))
+  const daemonTile = d => tile(d.name, { down: !d.responds, trouble: d.trouble, release: context.label(d) }, el('p', facts[d.name]))
   return el(`section.member${m.compact ? '.compact' : ''}${down ? '.down' : ''}`,
     el('h3', visible(m.name) || 'New member', down ? el('span.badge.bad', 'down') : !isVoter(m) && el('span.badge', m.role)),
     m.compact && down ? tile('gatewayd', { down }) : gateways.map(g => gatewayTile(g, 'gatewayd', context)),
