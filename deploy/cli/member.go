@@ -10,10 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/deploy/internal/allinone"
-	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
-	"github.com/quartet-kv/quartet/stored"
 )
 
 // ownFlagSuffix marks the help of the flags that etcd does not have.
@@ -22,10 +20,9 @@ const ownFlagSuffix = " (Quartet's own flag)"
 // memberCommand returns "quartet member", which runs one member in place of etcd.
 func memberCommand() *cobra.Command {
 	var flags *etcdflags.Flags
-	var daemonFlags func() map[string][]string
 	var printConfig bool
 	var restoreFrom, identityFile string
-	own := allinone.DefaultOptions()
+	var own allinone.Options
 	cmd := &cobra.Command{
 		Use:   "member",
 		Short: "Run one member in place of etcd, or change the membership",
@@ -46,8 +43,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 				return nil
 			}
 			c, err := flags.Config(os.Environ())
-			own.Flags = daemonFlags()
-			restore, restoreErr := newAutoRestore(restoreFrom, identityFile, c, own)
+			restore, restoreErr := newAutoRestore(restoreFrom, identityFile, c)
 			if restore != nil {
 				own.Backup = restore.Source
 			}
@@ -66,10 +62,9 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	}
 	cmd.AddCommand(memberTools()...)
 	flags = etcdflags.Register(cmd.Flags())
-	fs := ownMemberFlags(&own)
-	daemonFlags = assembly.OfferFlags(fs, "log-lag-bytes", "promote-learners", "leader-priority",
-		"disk-reserve-bytes", "export-bytes-per-second", "scrub-interval", "checkpoint-interval",
-		"learner-watches", "console-writes", "adapt-client-urls", "max-connection-age", "watch-progress-on-handover", "audit-log-file", "initial-keys")
+	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
+	allinone.AddMemberFlags(fs, &flags.Daemons)
+	own.Memory.AddFlags(fs)
 	fs.StringVar(&restoreFrom, "restore-from", "", "with --self-heal, location of a backup that is restored if all members are empty: a directory or an s3:// URL")
 	fs.StringVar(&identityFile, "restore-identity-file", "", identityFileUsage+" of --restore-from")
 	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags that have no effect, run the startup checks, and exit")
@@ -81,20 +76,6 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	cmd.InitDefaultHelpFlag()
 	cmd.Annotations = map[string]string{"flags": flags.Usages()}
 	return cmd
-}
-
-// ownMemberFlags returns the flags that neither etcd nor a single daemon has with the same meaning.
-func ownMemberFlags(own *allinone.Options) *pflag.FlagSet {
-	fs := pflag.NewFlagSet("member", pflag.ContinueOnError)
-	stored.AddEngineFlags(fs, &own.Engine, &own.EngineOptions)
-	fs.StringSliceVar(&own.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
-	fs.BoolVar(&own.PreferGateways, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
-	fs.BoolVar(&own.SelfHeal, "self-heal", false, "join the cluster of --initial-cluster automatically if the Raft log is missing or unusable; set it on all members")
-	fs.StringVar(&own.RejoinToken, "rejoin-token", "", "with --self-heal, a removed member joins again if this text differs from the one that it had as a member; empty means never")
-	fs.StringVar(&own.RootPasswordFile, "root-password-file", "", "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients; $QUARTET_MEMBER_ROOT_PASSWORD can hold the password instead")
-	fs.IntVar(&own.RepairsPerDay, "repairs-per-day", own.RepairsPerDay, "how often within 24 hours this member may replace its corrupt store, and how often its Raft log; 0 means never")
-	own.Memory.AddFlags(fs)
-	return fs
 }
 
 // rejectMemberArguments explains the likely cause of a positional argument.

@@ -21,7 +21,6 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/restore"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/datadir"
@@ -37,14 +36,14 @@ func openRestoreSource(url string) (consensusd.Backup, error) {
 }
 
 // newAutoRestore validates --restore-from and --restore-identity-file. It returns nil if url is empty.
-func newAutoRestore(url, identityFile string, c etcdflags.Config, own allinone.Options) (*restore.Auto, error) {
+func newAutoRestore(url, identityFile string, c etcdflags.Config) (*restore.Auto, error) {
 	switch {
 	case url == "":
 		return nil, nil
-	case !own.SelfHeal:
+	case !c.Consensus.SelfHeal:
 		return nil, errors.New("--restore-from requires --self-heal")
-	case stored.CheckDurableEngine(own.Engine) != nil:
-		return nil, fmt.Errorf("--restore-from requires a durable engine: %w", stored.CheckDurableEngine(own.Engine))
+	case stored.CheckDurableEngine(c.Store.Engine) != nil:
+		return nil, fmt.Errorf("--restore-from requires a durable engine: %w", stored.CheckDurableEngine(c.Store.Engine))
 	}
 	store, err := openBackup("--restore-from", url)
 	identities, identitiesErr := loadIdentities("--restore-identity-file", identityFile)
@@ -116,11 +115,9 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 	if err := allinone.CheckMember(c, own); err != nil {
 		return err
 	}
-	own.Memory.Limit = budget.Limit(own.Memory.Budget)
-	if err := own.Memory.CheckCache(1); err != nil {
+	if err := own.Memory.Apply(1, 1, log); err != nil {
 		return err
 	}
-	own.Memory.Budget = allinone.MemoryPolicy(1, 1).Apply(own.Memory.Budget, log)
 	stopTracing, err := trace.Start(ctx, c.Trace)
 	if err != nil {
 		return err
@@ -141,7 +138,7 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 			err = openAndRun(ctx, c, own, log, announce)
 		}
 		// A store whose directory was replaced stays open, so that case needs a new process.
-		if !own.SelfHeal || !errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced) {
+		if !c.Consensus.SelfHeal || !errors.Is(err, cluster.ErrReplaced) || errors.Is(err, datadir.ErrReplaced) {
 			return err
 		}
 		log.Warn("the member restarts its daemons, because they depend on log entries that the cluster no longer has")

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/quartet-kv/quartet/deploy/internal/allinone"
@@ -47,24 +48,21 @@ type upConfig struct {
 	clientAddr string
 	console    string
 	dataDir    string
-	engine     string
-	options    []string // of the engine
 	split      bool
 	tls        bool
 	log        daemon.LogFlags
 	memory     allinone.Memory
-	compaction etcdflags.AutoCompaction
-	// offered returns the flags that the daemons get unchanged.
-	offered func() map[string][]string
+	// daemons receives the options of allinone.AddUpFlags. With --split, flags tells which of them have been set.
+	daemons assembly.Config
+	flags   *pflag.FlagSet
 	// swaps is true if a store will swap its engine, which takes a time that grows with its data.
 	swaps bool
-	// initialKeys is the value of that flag, and resumed is true if the data directory already had a cluster.
-	initialKeys string
-	resumed     bool
+	// resumed is true if the data directory already had a cluster.
+	resumed bool
 }
 
 func upCommand() *cobra.Command {
-	var c upConfig
+	c := upConfig{daemons: assembly.DefaultConfig("")}
 	var source *settings.Source
 	cmd := &cobra.Command{
 		Use:   "up",
@@ -85,7 +83,6 @@ Clients need no certificate.`,
 			if done, err := source.Load(cmd.OutOrStdout(), c.validate); done || err != nil {
 				return err
 			}
-			c.initialKeys = cmd.Flag("initial-keys").Value.String()
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			return c.log.Run(ctx, source.Again("log-level"), func(log *slog.Logger) error {
@@ -95,19 +92,17 @@ Clients need no certificate.`,
 		},
 	}
 	fs := cmd.Flags()
+	c.flags = fs
 	source = settings.New("up", fs)
 	fs.IntVar(&c.members, "members", 3, fmt.Sprintf("number of members, 1 to %d", membersMax))
 	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 starts one for each member")
 	fs.StringVar(&c.clientAddr, "client-addr", clientDefault, "host:port of the first gateway; the other gateways use the following ports")
 	fs.StringVar(&c.console, "console-addr", consoleAuto, "host:port of the web console; auto is "+consoleDefault+" or a free loopback port, and off with --split; empty disables the console")
 	fs.StringVar(&c.dataDir, "data-dir", "./quartet-data", "data directory of the cluster")
-	stored.AddEngineFlags(fs, &c.engine, &c.options)
 	fs.BoolVar(&c.tls, "tls", true, "with --split, use mutual TLS between the processes, with certificates that are generated in --data-dir; "+
 		"--tls=false lets every local program read and write all data, even with auth")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
-	c.offered = assembly.OfferFlags(fs, "engine-option", "export-bytes-per-second", "console-writes", "audit-log-file", "initial-keys",
-		"cors", "host-whitelist")
-	c.compaction.AddFlags(fs)
+	allinone.AddUpFlags(fs, &c.daemons)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)
 	return cmd
@@ -120,10 +115,6 @@ func (c *upConfig) gatewayCount() int {
 		return c.members
 	}
 	return c.gateways
-}
-
-func (c *upConfig) memoryPolicy() budget.Policy {
-	return allinone.MemoryPolicy(c.members, c.gatewayCount())
 }
 
 // validate reports every violation at once.
@@ -141,7 +132,7 @@ func (c *upConfig) validate() error {
 	if c.dataDir == "" {
 		all = append(all, errors.New("--data-dir is empty: specify a directory"))
 	}
-	if err := c.memoryPolicy().Check(c.memory.Budget); err != nil {
+	if err := allinone.MemoryPolicy(c.members, c.gatewayCount()).Check(c.memory.Budget); err != nil {
 		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
 			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
 	}
@@ -150,19 +141,11 @@ func (c *upConfig) validate() error {
 
 // validateDaemons applies the daemons' own checks, so that a wrong value fails before any daemon starts.
 func (c *upConfig) validateDaemons() error {
-	d := assembly.DefaultConfig(c.dataDir)
+	// The checks get a copy, because --print-config shows the values as they were given.
+	d := c.daemons
 	d.Locate(assembly.Location{Consensus: "local", Store: "local"}) // required, but not dialed
-	d.Store.Engine = c.engine
-	d.Flags = c.daemonFlags()
-	return errors.Join(d.ApplyFlags(), d.Store.Validate(), d.Lease.Validate(), d.Gateway.Validate())
-}
-
-// daemonFlags returns the flags that the daemons get in both deployment modes.
-func (c *upConfig) daemonFlags() map[string][]string {
-	compaction, _ := c.compaction.Normalize()
-	flags := c.offered()
-	flags[daemon.RoleLeased] = append(flags[daemon.RoleLeased], "--auto-compaction-mode="+compaction.Mode, "--auto-compaction-retention="+compaction.Retention)
-	return flags
+	etcdflags.NormalizeCompaction(&d.Lease)
+	return errors.Join(d.Store.Validate(), d.Lease.Validate(), d.Gateway.Validate())
 }
 
 func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) error {
@@ -190,16 +173,13 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		return err
 	}
 	defer lock.Close()
-	c.memory.Limit = c.memory.Budget
-	checkCache := c.memory.CheckSeparateCache
-	if !c.split { // a separate gateway reads the container's limit itself
-		c.memory.Limit = budget.Limit(c.memory.Budget)
-		checkCache = c.memory.CheckCache
+	applyMemory := c.memory.Apply
+	if c.split {
+		applyMemory = c.memory.ApplySeparate
 	}
-	if err := checkCache(len(addrs)); err != nil {
+	if err := applyMemory(c.members, len(addrs), log); err != nil {
 		return err
 	}
-	c.memory.Budget = c.memoryPolicy().Apply(c.memory.Budget, log)
 	run, err := c.cluster(dir, addrs, log)
 	if err != nil {
 		return err
@@ -221,7 +201,7 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 		if c.log.Text() {
 			printBanner(out, hosts)
 			fmt.Fprintf(out, "  data       %s\n  console    %s\n", dir, c.consoleURL())
-			if c.resumed && c.initialKeys != "" {
+			if c.resumed && c.daemons.Gateway.InitialKeys != "" {
 				fmt.Fprintln(out, `  keys       --initial-keys applies only to a new cluster; "quartet keys import" applies a changed file`)
 			}
 		} else { // in the log's format, because supervisors often merge the two standard streams
@@ -240,22 +220,21 @@ func (c *upConfig) cluster(dir string, addrs []string, log *slog.Logger) (func(c
 	if err := c.remember(dir); err != nil {
 		return nil, err
 	}
-	_, warning := c.compaction.Normalize()
-	if warning != "" {
+	if warning := etcdflags.NormalizeCompaction(&c.daemons.Lease); warning != "" {
 		log.Warn(warning)
 	}
-	flags := c.daemonFlags()
 	if c.split {
+		flags := allinone.SplitArguments(c.flags, c.daemons)
 		for role, memory := range c.memory.DaemonFlags(c.members, len(addrs)) {
 			flags[role] = append(flags[role], memory...)
 		}
 		return split.New(split.Config{
-			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine,
+			Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.daemons.Store.Engine,
 			LogLevel: c.log.Level, LogFormat: c.log.Format, TLS: c.tls, Log: log, Flags: flags,
 		})
 	}
 	return allinone.NewUp(allinone.UpConfig{
-		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Engine: c.engine, Log: log, Memory: c.memory, Flags: flags,
+		Members: c.members, ClientAddrs: addrs, ConsoleAddr: c.console, DataDir: dir, Log: log, Daemons: c.daemons, Memory: c.memory,
 	})
 }
 
@@ -264,7 +243,7 @@ func (c *upConfig) checkDir(dir string) error {
 	member := allinone.MemberDirLayout()
 	layout := datadir.Layout{State: []string{"cluster"}, Scratch: []string{"lock", "certs", "cluster" + durable.TempSuffix}, Subdirs: map[string]datadir.Layout{"m[1-9]": member}}
 	if err := layout.Check(dir); err != nil {
-		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", cmp.Or(c.engine, stored.EngineBadger))
+		return datadir.AdviseRestore(err, "", "--members", strconv.Itoa(c.members), "--engine", cmp.Or(c.daemons.Store.Engine, stored.EngineBadger))
 	}
 	for i := 1; i <= c.members; i++ {
 		if err := member.Check(filepath.Join(dir, fmt.Sprintf("m%d", i))); err != nil {
@@ -314,13 +293,14 @@ func (c *upConfig) remember(dir string) error {
 	if err != nil {
 		return err
 	}
-	if c.engine == "" && engine == stored.EngineMemory { // only the marker shows this engine
-		c.engine = engine
+	if c.daemons.Store.Engine == "" && engine == stored.EngineMemory { // only the marker shows this engine
+		c.daemons.Store.Engine = engine
 	}
 	for i := c.members; i >= 1; i-- { // the marker names the engine of the first member
-		store := stored.Config{DataDir: filepath.Join(dir, fmt.Sprintf("m%d", i), "store"), Engine: c.engine, EngineOptions: c.options}
+		member := c.daemons
+		member.SetDataDir(filepath.Join(dir, fmt.Sprintf("m%d", i)))
 		var present string
-		if engine, present, err = store.ChooseEngine(); err != nil {
+		if engine, present, err = member.Store.ChooseEngine(); err != nil {
 			return err
 		}
 		c.swaps = c.swaps || present != "" && present != engine

@@ -23,15 +23,16 @@ func TestUpMarkerFollowsTheEngine(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(dir, "cluster"), []byte(marker(k.marker)), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := (&upConfig{members: 3, engine: k.flag}).remember(dir); err == nil {
+		c := upConfig{members: 1}
+		c.daemons.Store.Engine = k.flag
+		if err := (&upConfig{members: 3, daemons: c.daemons}).remember(dir); err == nil {
 			t.Errorf("%+v: another number of members was accepted", k)
 		}
-		c := upConfig{members: 1, engine: k.flag}
 		if err := c.remember(dir); (err == nil) != (k.wantErr == "") || err != nil && !strings.Contains(err.Error(), k.wantErr) {
 			t.Errorf("%+v: got %v", k, err)
 		}
-		if got, _ := os.ReadFile(filepath.Join(dir, "cluster")); string(got) != marker(k.wantMarker) || c.engine != k.wantFlag {
-			t.Errorf("%+v: the marker is %q, and the stores get --engine=%s", k, got, c.engine)
+		if got, _ := os.ReadFile(filepath.Join(dir, "cluster")); string(got) != marker(k.wantMarker) || c.daemons.Store.Engine != k.wantFlag {
+			t.Errorf("%+v: the marker is %q, and the stores get --engine=%s", k, got, c.daemons.Store.Engine)
 		}
 	}
 }

@@ -27,7 +27,6 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	const self = "local" // no daemon is dialed
 	config := (&member{Config: c, Options: o}).config()
 	config.Locate(assembly.Location{Name: c.Name, Consensus: self, Store: self})
-	flags := config.ApplyFlags()
 	consensus := config.Consensus
 	var join error
 	if consensus.Join && !consensus.SelfHeal && len(consensus.Members) < 2 {
@@ -44,8 +43,8 @@ func CheckMember(c etcdflags.Config, o Options) error {
 	if store == nil && dataDir == nil {
 		_, _, store = config.Store.ChooseEngine()
 	}
-	return c.Origins.Explain(errors.Join(flags, dataDir, join, consensus.Validate(), store, config.Lease.Validate(), config.Gateway.Validate(),
-		checkPeerTLS(c), checkListeners(c, o)))
+	return c.Origins.Explain(errors.Join(dataDir, join, consensus.Validate(), store, config.Lease.Validate(), config.Gateway.Validate(),
+		checkPeerTLS(c), checkListeners(c)))
 }
 
 // checkWritable checks that the data directory can be written, or created if it is missing.
@@ -100,7 +99,7 @@ func checkPeerTLS(c etcdflags.Config) error {
 type listener struct{ flag, addr string }
 
 // listenersOf returns every address that the member listens on.
-func listenersOf(c etcdflags.Config, o Options) (all []listener) {
+func listenersOf(c etcdflags.Config) (all []listener) {
 	add := func(flag string, urls []string) {
 		for _, addr := range urls {
 			if scheme, rest, isURL := strings.Cut(addr, "://"); strings.HasPrefix(scheme, "unix") && isURL {
@@ -118,14 +117,14 @@ func listenersOf(c etcdflags.Config, o Options) (all []listener) {
 	add("listen-client-urls", c.Gateway.ClientListen)
 	add("listen-client-http-urls", c.Gateway.ClientHTTPListen)
 	add("listen-metrics-urls", c.Gateway.MetricsListen)
-	add("console-listen", o.ConsoleListen)
+	add("console-listen", c.Gateway.ConsoleListen)
 	return all
 }
 
 // checkListenersFree briefly listens on every address. A first start fixes the membership, so it must
 // fail before it writes data if the operator has to choose other ports. etcd also listens first.
-func checkListenersFree(c etcdflags.Config, o Options) error {
-	for _, l := range listenersOf(c, o) {
+func checkListenersFree(c etcdflags.Config) error {
+	for _, l := range listenersOf(c) {
 		lis, err := socket.Listen(l.addr)
 		if err == nil {
 			err = lis.Close()
@@ -138,8 +137,8 @@ func checkListenersFree(c etcdflags.Config, o Options) error {
 }
 
 // checkListeners checks that this machine has every listen address, and that no two of them collide.
-func checkListeners(c etcdflags.Config, o Options) error {
-	all := listenersOf(c, o)
+func checkListeners(c etcdflags.Config) error {
+	all := listenersOf(c)
 	var problems []error
 	for i, l := range all {
 		if err := checkListenAddress(l.addr); err != nil {

@@ -26,9 +26,8 @@ func TestMemberComparesAllKeysAsOftenAsASeparateStore(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := member{Config: config, Options: DefaultOptions()}
-		var store stored.Config
-		m.configureStore(&store)
+		m := member{Config: config}
+		store := m.config().Store
 		if store.CompareKeysInterval != want {
 			t.Errorf("with %s, the interval is %v, want %v", arg, store.CompareKeysInterval, want)
 		}

@@ -33,24 +33,24 @@ func installConfig(c etcdflags.Config, o Options) install.Config {
 		layout.Databases = nil
 	}
 	return install.Config{
-		FS: filesys.OS(), Layout: layout, SelfHeal: o.SelfHeal, Backup: o.Backup != nil, WALDir: c.WALDir,
-		Etcd: etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.LearnersMax, ElectionTimeout: c.Election},
+		FS: filesys.OS(), Layout: layout, SelfHeal: c.Consensus.SelfHeal, Backup: o.Backup != nil, WALDir: c.WALDir,
+		Etcd: etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.Consensus.LearnersMax, ElectionTimeout: c.Consensus.ElectionTimeout},
 	}
 }
 
 // adviseEngine adds the member's engine to the restore command that a refusal advises.
-func adviseEngine(err error, o Options) error {
-	if o.Engine == "" {
+func adviseEngine(err error, c etcdflags.Config) error {
+	if c.Store.Engine == "" {
 		return err
 	}
-	return datadir.AdviseRestore(err, "", "--engine", o.Engine)
+	return datadir.AdviseRestore(err, "", "--engine", c.Store.Engine)
 }
 
 // followPlan imports or records etcd's files, and places the Raft log.
-func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, o Options, peers *peerNetwork, log *slog.Logger) (err error) {
+func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, peers *peerNetwork, log *slog.Logger) (err error) {
 	if plan.Action == install.Import {
 		network := etcdimport.Network{Connect: peers.connect, Listen: peers.listeners}
-		err = etcdimport.Run(ctx, plan, etcdimport.Config{Engine: o.Engine, ForceNewCluster: c.ForceNew, Network: network}, log)
+		err = etcdimport.Run(ctx, plan, etcdimport.Config{Engine: c.Store.Engine, ForceNewCluster: c.ForceNew, Network: network}, log)
 	} else {
 		err = plan.RecordEtcd(log)
 	}
@@ -66,7 +66,7 @@ func dryRun(c etcdflags.Config, o Options) (install.Action, error) {
 	if plan.Action == install.Import {
 		_, err = etcddir.Read(plan.Config.Etcd)
 	}
-	return plan.Action, adviseEngine(err, o)
+	return plan.Action, adviseEngine(err, c)
 }
 
 // updatePlaceholder makes member/snap/db show start scripts whether the directory holds a log or a store. The member

@@ -132,7 +132,7 @@ func TestMembersFromDNS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m, err := allinone.NewMember(config, allinone.DefaultOptions(), slog.New(slog.DiscardHandler))
+		m, err := allinone.OpenMember(t.Context(), config, allinone.Options{}, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,6 +14,7 @@
 // Both start their daemons in stages (consensusd, stored, leased, gatewayd) and stop them in reverse order.
 // The run function owns the daemons' goroutines and returns when all of them have stopped.
 //
+// [AddMemberFlags] and [AddUpFlags] bind the options of the two commands to the daemons' configurations.
 // [Memory] divides one memory budget among the daemons. [CheckMember] runs a member's startup checks
 // without starting it.
 package allinone

@@ -21,7 +21,7 @@ func TestFirstStartOnABusyPeerPortFixesNoMembership(t *testing.T) {
 	defer busy.Close()
 	config, err := m.parse("--initial-advertise-peer-urls=" + m.urls)
 	check(t, err)
-	member, err := allinone.NewMember(config, allinone.DefaultOptions(), slog.New(slog.DiscardHandler))
+	member, err := allinone.OpenMember(t.Context(), config, allinone.Options{}, slog.New(slog.DiscardHandler))
 	if err == nil {
 		err = member.Run(m.ctx)
 	}
@@ -45,7 +45,7 @@ func TestDiscoveryIsRepeatedIfTheLogHasNoEntries(t *testing.T) {
 	crashed := members[0]
 	config, err := crashed.parse(append(flags(crashed), "--data-dir="+filepath.Join(t.TempDir(), "data"))...)
 	check(t, err)
-	member, err := allinone.NewMember(config, allinone.DefaultOptions(), slog.New(slog.DiscardHandler))
+	member, err := allinone.OpenMember(t.Context(), config, allinone.Options{}, slog.New(slog.DiscardHandler))
 	check(t, err)
 	dir := filepath.Join(crashed.dir, "consensus")
 	check(t, os.CopyFS(dir, os.DirFS(config.ConsensusDir())))

@@ -8,19 +8,16 @@ import (
 	"slices"
 	"strconv"
 	"sync"
-	"time"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdimport"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/dial"
 	"github.com/quartet-kv/quartet/services/lib/inproc"
-	"github.com/quartet-kv/quartet/stored"
 )
 
 // Member is one member of a cluster, its four daemons in this process.
@@ -31,67 +28,11 @@ type Member struct {
 	Ready func(context.Context) error
 }
 
-// Options are what a member has beside etcd's flags.
+// Options are the settings of a member that belong to no single daemon.
 type Options struct {
-	// Engine and EngineOptions are those of stored.Config.
-	Engine        string
-	EngineOptions []string
-	// LogLagBytes is up to where the log is kept for members that are behind.
-	LogLagBytes int64
-	// DiskReserveBytes is what the disk must have left, or nothing is written.
-	DiskReserveBytes int64
-	// PromoteLearners makes voters of learners once they are ready, also of those that
-	// etcd's clients add. LearnerWatches lets clients watch at this member while it is
-	// one.
-	PromoteLearners, LearnerWatches bool
-	// PreferGateways is gatewayd.Config.Fallback.
-	PreferGateways bool
-	// AdaptClientURLs is gatewayd.Config.AdaptClientURLs.
-	AdaptClientURLs bool
-	// WatchProgressOnHandover is gatewayd.Config.WatchProgressOnHandover.
-	WatchProgressOnHandover bool
-	// AuditLogFile is gatewayd.Config.AuditLogFile.
-	AuditLogFile string
-	// ConsoleListen are addresses for the page that shows the cluster.
-	ConsoleListen []string
-	// ConsoleWrites is gatewayd.Config.ConsoleWrites.
-	ConsoleWrites bool
-	// ConnectionAgeMax is gatewayd's, CheckpointInterval leased's.
-	ConnectionAgeMax, CheckpointInterval time.Duration
-	// ScrubInterval is the pause between two verifications of the store's files; 0 disables them.
-	ScrubInterval time.Duration
-	// SelfHeal lets the member join its cluster automatically if it has no usable Raft log.
-	SelfHeal bool
-	// RejoinToken is that of consensusd.Config, and RootPasswordFile that of gatewayd.Config.
-	RejoinToken, RootPasswordFile string
-	// RepairsPerDay limits the automatic replacements of the log, and those of the store, within 24 hours.
-	RepairsPerDay int
-	// Backup is the backup location, or nil. With SelfHeal, Member.Run can then return consensusd.ErrRestore.
-	Backup consensusd.Backup
-	// LeaderPriority is that of consensusd.Config.
-	LeaderPriority uint32
-	// Memory is the member's memory budget.
 	Memory Memory
-	// ExportBytesPerSecond limits the state transfers that the member sends; 0 selects the default.
-	ExportBytesPerSecond int64
-	// Flags holds further flags by the daemon's name, such as "gatewayd": {"--console-writes"}. They override the other
-	// fields. A new option of a daemon needs no field here.
-	Flags map[string][]string
-}
-
-// DefaultOptions are the daemons' own.
-func DefaultOptions() Options {
-	store := stored.DefaultConfig()
-	return Options{
-		Engine: store.Engine, DiskReserveBytes: store.DiskReserveBytes, LogLagBytes: consensusd.DefaultConfig().LogLagBytes,
-		CheckpointInterval: leased.DefaultConfig().CheckpointInterval, ScrubInterval: store.ScrubInterval,
-		RepairsPerDay: consensusd.DefaultConfig().RepairsPerDay, ExportBytesPerSecond: store.ExportBytesPerSecond,
-	}
-}
-
-// NewMember is OpenMember without a way to cancel it.
-func NewMember(c etcdflags.Config, o Options, log *slog.Logger) (*Member, error) {
-	return OpenMember(context.Background(), c, o, log)
+	// Backup is the backup location, or nil. With --self-heal, Member.Run can then return consensusd.ErrRestore.
+	Backup consensusd.Backup
 }
 
 // OpenMember opens one member's data. It first completes a committed restore, or imports etcd's data.
@@ -101,16 +42,16 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	}
 	plan, err := install.Prepare(installConfig(c, o))
 	if err == nil && !c.HasData() {
-		err = checkListenersFree(c, o)
+		err = checkListenersFree(c)
 	}
 	if err != nil {
-		return nil, adviseEngine(err, o)
+		return nil, adviseEngine(err, c)
 	}
 	network, err := newPeerNetwork(c, log)
 	if err != nil {
 		return nil, err
 	}
-	if err := followPlan(ctx, plan, c, o, network, log); err != nil {
+	if err := followPlan(ctx, plan, c, network, log); err != nil {
 		return nil, errors.Join(err, network.close())
 	}
 	m := &member{Config: c, Options: o, log: log, network: network, fabric: inproc.NewFabric()}
@@ -162,7 +103,7 @@ func (m *member) open() (daemons *assembly.Member, err error) {
 	if err := m.forceNewCluster(); err != nil {
 		return nil, err
 	}
-	if m.SelfHeal && m.HasData() && !consensusd.Begun(m.ConsensusDir()) { // etcd's old WAL has suppressed the discovery
+	if m.Consensus.SelfHeal && m.HasData() && !consensusd.Begun(m.ConsensusDir()) { // etcd's old WAL has suppressed the discovery
 		if m.Members, err = m.Rediscover(); err != nil {
 			return nil, err
 		}
@@ -213,7 +154,7 @@ func (m *member) checkMembership(self uint64, rows []*consensuspb.Member) error 
 func (m *member) identify(self uint64, rows []*consensuspb.Member) assembly.Location {
 	m.wrongLog = m.checkMembership(self, rows)
 	id := strconv.FormatUint(self, 16)
-	if m.SelfHeal {
+	if m.Consensus.SelfHeal {
 		id = etcdflags.Address(m.AdvertisePeer[0])
 	}
 	m.self = "member-" + id

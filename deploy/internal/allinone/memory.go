@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/spf13/pflag"
 
@@ -22,10 +23,10 @@ const memberRingBytes = 512 << 10
 // Memory is the memory configuration of a member, or of a cluster on one machine. Sizes are in bytes.
 // The zero value selects each daemon's defaults.
 type Memory struct {
-	// Budget is divided among all daemons; 0 selects their defaults. It does not change the Go runtime.
+	// Budget is divided among all daemons; 0 selects their defaults. It is the value of --memory-budget until Apply.
 	Budget int64
-	// Limit is the MemoryLimit of each daemon, and applies to the whole process. With 0, no request is refused for lack of memory.
-	Limit int64
+	// limit is the memory of the process near which its daemons refuse requests, or 0 for no limit. Apply sets it.
+	limit int64
 
 	// The other fields set the field of the same name in each daemon's Config. A size of 0 selects a
 	// share of Budget.
@@ -87,16 +88,30 @@ func (m *Memory) Validate() error {
 	return errors.Join(all...)
 }
 
-// CheckCache returns an error if the caches of the gateways in this process would leave their clients no room. It leaves half
-// of Limit to the other daemons.
-func (m *Memory) CheckCache(gateways int) error { return m.checkCache(m.Limit / 2 / int64(gateways)) }
-
-// CheckSeparateCache is CheckCache for gateways that run with DaemonFlags.
-func (m *Memory) CheckSeparateCache(gateways int) error {
-	if m.Limit == 0 {
-		return m.checkCache(budget.Limit(0))
+// Apply determines the budget and the limit from the flag and the environment, and sets the soft limit of the Go runtime.
+// It fails if the gateways' caches would leave their clients no room in the gateways' half of the limit.
+func (m *Memory) Apply(members, gateways int, log *slog.Logger) error {
+	m.limit = budget.Limit(m.Budget)
+	if err := m.checkCache(m.limit / 2 / int64(gateways)); err != nil {
+		return err
 	}
-	return m.checkCache(m.separateGatewayPart(gateways))
+	m.Budget = MemoryPolicy(members, gateways).Apply(m.Budget, log)
+	return nil
+}
+
+// ApplySeparate is Apply for daemons that run with DaemonFlags. Only the flag sets the limit, because a separate gateway
+// reads the container's limit itself.
+func (m *Memory) ApplySeparate(members, gateways int, log *slog.Logger) error {
+	m.limit = m.Budget
+	gatewayLimit := budget.Limit(0)
+	if m.limit != 0 {
+		gatewayLimit = m.separateGatewayPart(gateways)
+	}
+	if err := m.checkCache(gatewayLimit); err != nil {
+		return err
+	}
+	m.Budget = MemoryPolicy(members, gateways).Apply(m.Budget, log)
+	return nil
 }
 
 // separateGatewayPart returns the budget of a gateway that has its own process.
@@ -115,7 +130,7 @@ func (m *Memory) checkCache(limit int64) error {
 // configureStore gives a store its part. The stores of a process get three quarters of the budget.
 func (m *Memory) configureStore(c *stored.Config, members int) {
 	c.MemoryBudget = m.Budget / 4 * 3 / int64(members)
-	c.MemoryLimit = m.Limit
+	c.MemoryLimit = m.limit
 	c.EngineProfile = cmp.Or(m.EngineProfile, c.EngineProfile)
 	c.KeyspaceBytes, c.BatchBytesMax = m.KeyspaceBytes, int(m.BatchBytesMax)
 	c.OutcomeBytesMax, c.RingBytesMax = int(m.OutcomeBytesMax), int(m.RingBytesMax)
@@ -127,12 +142,12 @@ func (m *Memory) configureGateway(c *gatewayd.Config, gateways int) {
 	if m.Budget != 0 {
 		c.MemoryBudget = m.Budget / 4 / int64(gateways)
 	}
-	if m.Limit != 0 {
-		c.MemoryLimit = m.Limit
-		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, m.Limit/2/int64(gateways)) // a bulk load may borrow from the store's part
+	if m.limit != 0 {
+		c.MemoryLimit = m.limit
+		c.UnfinishedBytesMax = cmp.Or(c.UnfinishedBytesMax, m.limit/2/int64(gateways)) // a bulk load may borrow from the store's part
 		if c.UnsentBytesMax == gatewayd.FromBudget {
 			// Large lists are rare and short-lived, so they may borrow from the garbage collector's headroom.
-			c.UnsentBytesMax = m.Limit / 6 / int64(gateways)
+			c.UnsentBytesMax = m.limit / 6 / int64(gateways)
 		}
 	}
 	c.CacheBytes = m.CacheBytes // none by default, because a store in the same process responds as quickly
@@ -154,7 +169,7 @@ func (m *Memory) configureConsensus(c *consensusd.Config, members int) {
 
 // DaemonFlags returns the flags for daemons that run as separate processes, by the daemon's name.
 // The stores get half of the budget and the gateways a quarter. The rest is for consensusd, leased and NATS.
-// Without a Limit, a gateway gets only the size of its cache, because --memory-budget would let it refuse clients.
+// Without a limit, a gateway gets only the size of its cache, because --memory-budget would let it refuse clients.
 func (m *Memory) DaemonFlags(members, gateways int) map[string][]string {
 	flags := map[string][]string{}
 	add := func(daemon, name, value string) { flags[daemon] = append(flags[daemon], "--"+name+"="+value) }
@@ -162,7 +177,7 @@ func (m *Memory) DaemonFlags(members, gateways int) map[string][]string {
 		add(daemon.RoleStored, "memory-budget", budget.Format(max(m.Budget/2/int64(members), stored.MemoryBudgetMin)))
 	}
 	gatewayPart := m.separateGatewayPart(gateways)
-	if m.Limit != 0 {
+	if m.limit != 0 {
 		add(daemon.RoleGatewayd, "memory-budget", budget.Format(gatewayPart))
 	} else if m.Budget != 0 && m.CacheBytes == 0 {
 		add(daemon.RoleGatewayd, "cache-bytes", budget.Format(gatewayPart/4))

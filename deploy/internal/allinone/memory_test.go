@@ -2,13 +2,16 @@ package allinone
 
 import (
 	"fmt"
+	"log/slog"
 	"reflect"
+	"runtime/debug"
 	"strings"
 	"testing"
 
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/stored"
@@ -23,30 +26,24 @@ func parseFlags(t *testing.T, cfg daemon.Config, args ...string) {
 	}
 }
 
-// configs are the configurations of one member's daemons.
-type configs struct {
-	store     stored.Config
-	gateway   gatewayd.Config
-	consensus consensusd.Config
+// defaultConfigs returns the defaults of separate daemons.
+func defaultConfigs() assembly.Config {
+	return assembly.Config{Store: stored.DefaultConfig(), Gateway: gatewayd.DefaultConfig(), Consensus: consensusd.DefaultConfig()}
 }
 
-func defaultConfigs() configs {
-	return configs{stored.DefaultConfig(), gatewayd.DefaultConfig(), consensusd.DefaultConfig()}
-}
-
-func inOneProcess(m Memory, members int) configs {
+func inOneProcess(m Memory, members int) assembly.Config {
 	c := defaultConfigs()
-	m.configureStore(&c.store, members)
-	m.configureGateway(&c.gateway, members)
-	m.configureConsensus(&c.consensus, members)
+	m.configureStore(&c.Store, members)
+	m.configureGateway(&c.Gateway, members)
+	m.configureConsensus(&c.Consensus, members)
 	return c
 }
 
-func inSeparateProcesses(t *testing.T, m Memory, members int) configs {
+func inSeparateProcesses(t *testing.T, m Memory, members int) assembly.Config {
 	c, flags := defaultConfigs(), m.DaemonFlags(members, members)
-	parseFlags(t, &c.store, flags[daemon.RoleStored]...)
-	parseFlags(t, &c.gateway, flags[daemon.RoleGatewayd]...)
-	parseFlags(t, &c.consensus, flags[daemon.RoleConsensusd]...)
+	parseFlags(t, &c.Store, flags[daemon.RoleStored]...)
+	parseFlags(t, &c.Gateway, flags[daemon.RoleGatewayd]...)
+	parseFlags(t, &c.Consensus, flags[daemon.RoleConsensusd]...)
 	return c
 }
 
@@ -59,11 +56,11 @@ func TestSizeFlagsMeanWhatTheDaemonsFlagsMean(t *testing.T) {
 	parseFlags(t, &m, args...)
 	want := inSeparateProcesses(t, m, 1)
 	m.Budget = 512 * mib
-	m.Limit = m.Budget
-	want.gateway.MemoryLimit = m.Limit
-	want.store.MemoryLimit = m.Limit
-	want.store.MemoryBudget, want.gateway.MemoryBudget = 384*mib, 128*mib
-	want.gateway.UnfinishedBytesMax = 256 * mib
+	m.limit = m.Budget
+	want.Gateway.MemoryLimit = m.limit
+	want.Store.MemoryLimit = m.limit
+	want.Store.MemoryBudget, want.Gateway.MemoryBudget = 384*mib, 128*mib
+	want.Gateway.UnfinishedBytesMax = 256 * mib
 	if got := inOneProcess(m, 1); !reflect.DeepEqual(got, want) {
 		t.Errorf("in one process:\n%+v\nin separate processes:\n%+v", got, want)
 	}
@@ -74,7 +71,7 @@ func TestZeroMemorySelectsTheDaemonsDefaults(t *testing.T) {
 	if got := inSeparateProcesses(t, Memory{}, 3); !reflect.DeepEqual(got, want) {
 		t.Errorf("separate processes: got %+v", got)
 	}
-	want.gateway.CacheBytes = 0
+	want.Gateway.CacheBytes = 0
 	if got := inOneProcess(Memory{}, 3); !reflect.DeepEqual(got, want) {
 		t.Errorf("one process: got %+v", got)
 	}
@@ -86,8 +83,8 @@ func TestMembersShareTheBudget(t *testing.T) {
 	}
 	// A container's limit can be below the minimum, which the daemons' flags would reject.
 	for budget, want := range map[int64][2]int64{1536 * mib: {256 * mib, 128 * mib}, 96 * mib: {64 * mib, 32 * mib}} {
-		c := inSeparateProcesses(t, Memory{Budget: budget, Limit: budget}, 3)
-		if got := [2]int64{c.store.MemoryBudget, c.gateway.MemoryBudget}; got != want {
+		c := inSeparateProcesses(t, Memory{Budget: budget, limit: budget}, 3)
+		if got := [2]int64{c.Store.MemoryBudget, c.Gateway.MemoryBudget}; got != want {
 			t.Errorf("of %d bytes, a store and a gateway get %d, want %d", budget, got, want)
 		}
 	}
@@ -95,7 +92,7 @@ func TestMembersShareTheBudget(t *testing.T) {
 
 func TestBudgetWithoutALimitOnlySizesTheGateways(t *testing.T) {
 	m := Memory{Budget: 1536 * mib}
-	together, separate := inOneProcess(m, 3).gateway, inSeparateProcesses(t, m, 3).gateway
+	together, separate := inOneProcess(m, 3).Gateway, inSeparateProcesses(t, m, 3).Gateway
 	if together.MemoryLimit != 0 || together.UnfinishedBytesMax != 0 || together.UnsentBytesMax != gatewayd.FromBudget {
 		t.Errorf("in one process: %+v", together)
 	}
@@ -115,14 +112,20 @@ func TestInvalidOverridesAreReportedTogether(t *testing.T) {
 }
 
 func TestOrdinaryCachesAreAccepted(t *testing.T) {
-	for _, m := range []Memory{{Limit: 96 * mib}, {CacheBytes: 4096 * mib}, {Limit: 192 * mib, CacheBytes: 64 * mib}} {
-		err := m.CheckCache(1)
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1)) // Apply sets it
+	log := slog.New(slog.DiscardHandler)
+	for _, m := range []Memory{{Budget: 96 * mib}, {Budget: 192 * mib, CacheBytes: 64 * mib}} {
+		err := m.Apply(1, 1, log)
 		if err != nil {
 			t.Errorf("%+v: %v", m, err)
 		}
 	}
-	split := Memory{Budget: 768 * mib, Limit: 768 * mib, CacheBytes: 128 * mib}
-	err := split.CheckSeparateCache(1)
+	unlimited := Memory{CacheBytes: 4096 * mib}
+	if err := unlimited.checkCache(0); err != nil { // Apply would find the limit of the test's container
+		t.Errorf("%+v: %v", unlimited, err)
+	}
+	split := Memory{Budget: 768 * mib, CacheBytes: 128 * mib}
+	err := split.ApplySeparate(1, 1, log)
 	if err != nil {
 		t.Errorf("%+v: %v", split, err)
 	}

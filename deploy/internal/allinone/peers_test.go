@@ -107,7 +107,7 @@ func (m *testMember) start(flags ...string) {
 	config, err := m.parse(flags...)
 	check(m.t, err)
 	log := slog.New(slog.NewTextHandler(&m.warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	member, err := allinone.NewMember(config, allinone.DefaultOptions(), log)
+	member, err := allinone.OpenMember(m.t.Context(), config, allinone.Options{}, log)
 	check(m.t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup

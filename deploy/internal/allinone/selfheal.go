@@ -25,7 +25,7 @@ func (m *member) forceNewCluster() error {
 	if !m.ForceNew {
 		return os.RemoveAll(marker)
 	}
-	if _, err := os.Lstat(marker); err == nil && m.SelfHeal {
+	if _, err := os.Lstat(marker); err == nil && m.Consensus.SelfHeal {
 		m.log.Warn("--force-new-cluster is ignored because the previous start had it too; remove the flag, or remove the file to force a new cluster again", "file", marker)
 		return nil
 	}
@@ -44,7 +44,7 @@ func (m *member) BeforeNewLog() error { return m.markForced() }
 
 // markForced records that this start has --force-new-cluster.
 func (m *member) markForced() error {
-	if !m.ForceNew || !m.SelfHeal {
+	if !m.ForceNew || !m.Consensus.SelfHeal {
 		return nil
 	}
 	if err := os.MkdirAll(m.DataDir, 0o700); err != nil {

@@ -1,7 +1,6 @@
 package allinone
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,38 +19,25 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/inproc"
 )
 
-// UpConfig of a whole cluster in this process.
+// UpConfig describes a whole cluster in this process.
 type UpConfig struct {
 	Members int
 	// ClientAddrs has one address for each gateway.
 	ClientAddrs []string
 	// ConsoleAddr is where the first gateway shows the cluster; empty is nowhere.
 	ConsoleAddr string
-	// ConsoleWrites is gatewayd.Config.ConsoleWrites.
-	ConsoleWrites bool
-	DataDir       string
-	// Engine and EngineOptions are those of stored.Config.
-	Engine        string
-	EngineOptions []string
-	Log           *slog.Logger
+	DataDir     string
+	Log         *slog.Logger
+	// Daemons holds the options of every member and gateway. NewUp adds their names, addresses and directories.
+	Daemons assembly.Config
 	// Memory is the memory budget of the whole cluster.
 	Memory Memory
-	// ExportBytesPerSecond limits the state transfers that each member sends; 0 selects the default.
-	ExportBytesPerSecond int64
-	// AutoCompactionMode and AutoCompactionRetention are those of leased.Config. Empty values disable automatic compaction.
-	AutoCompactionMode, AutoCompactionRetention string
-	// Flags is like Options.Flags.
-	Flags map[string][]string
 }
 
-// NewUp opens the cluster's data and returns a function that runs the cluster until its context ends. A nil Log
-// discards the log. Package embedded is the simpler way to run a cluster in a program.
+// NewUp opens the cluster's data and returns a function that runs the cluster until its context ends.
 func NewUp(c UpConfig) (func(context.Context) error, error) {
-	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	u := &up{UpConfig: c, fabric: inproc.NewFabric(), bus: memory.New(bus.QueueLimits{})}
-	var seeds []string
 	for i := 1; i <= c.Members; i++ {
-		seeds = append(seeds, address("consensusd", i))
 		u.registries = append(u.registries, prometheus.NewRegistry())
 		u.members = append(u.members, consensusd.Member{
 			Name: fmt.Sprintf("m%d", i), PeerURLs: []string{"inproc://" + address("consensusd", i)},
@@ -64,23 +50,10 @@ func NewUp(c UpConfig) (func(context.Context) error, error) {
 			return nil, err
 		}
 	}
-	for i, addr := range c.ClientAddrs {
-		name := fmt.Sprintf("gatewayd-%d", i+1)
-		daemons := assembly.DefaultConfig("")
-		daemons.Flags = c.Flags
-		cfg := daemons.Gateway
-		cfg.Name, cfg.Member, cfg.ClientListen, cfg.Consensus = name, u.members[i%c.Members].Name, []string{addr}, seeds
-		if i == 0 && c.ConsoleAddr != "" {
-			cfg.ConsoleListen = []string{c.ConsoleAddr}
-			cfg.ConsoleWrites = c.ConsoleWrites
-		}
-		c.Memory.configureGateway(cfg, len(c.ClientAddrs))
-		err := daemons.ApplyFlags()
-		if err != nil {
-			return nil, err
-		}
+	for i := range c.ClientAddrs {
+		cfg := u.gatewayConfig(i)
 		registry := daemon.NewRegistry()
-		g, err := gatewayd.New(*cfg, gatewayd.Deps{Log: c.Log.With("daemon", name), Metrics: registry, Gatherer: u.gatherer(i, registry), Dialer: u.fabric, Bus: u.bus})
+		g, err := gatewayd.New(cfg, gatewayd.Deps{Log: c.Log.With("daemon", cfg.Name), Metrics: registry, Gatherer: u.gatherer(i, registry), Dialer: u.fabric, Bus: u.bus})
 		if err != nil {
 			return nil, err
 		}
@@ -101,20 +74,41 @@ type up struct {
 
 func address(kind string, i int) string { return fmt.Sprintf("%s-%d", kind, i) }
 
+// gatewayConfig returns the configuration of gateway i, counted from 0.
+func (u *up) gatewayConfig(i int) gatewayd.Config {
+	c := u.Daemons.Gateway
+	c.Name = address("gatewayd", i+1)
+	c.Member = u.members[i%u.Members].Name
+	c.ClientListen = []string{u.ClientAddrs[i]}
+	for _, row := range u.members {
+		c.Consensus = append(c.Consensus, row.Consensus)
+	}
+	if i == 0 && u.ConsoleAddr != "" {
+		c.ConsoleListen = []string{u.ConsoleAddr}
+	}
+	u.Memory.configureGateway(&c, len(u.ClientAddrs))
+	return c
+}
+
+// memberConfig returns the configuration of a member's consensusd, stored and leased.
+func (u *up) memberConfig(row consensusd.Member) assembly.Config {
+	c := u.Daemons
+	c.WithoutGateway = true // the number of gateways is independent of the members
+	c.SetDataDir(filepath.Join(u.DataDir, row.Name))
+	c.Locate(assembly.Location{Name: row.Store, Consensus: row.Consensus, Store: row.Store})
+	c.Consensus.Name = row.Name
+	c.Consensus.Members = u.members
+	c.Consensus.SelfHeal = u.Members > 1
+	c.Consensus.AllListed = true
+	u.Memory.configureConsensus(&c.Consensus, u.Members)
+	u.Memory.configureStore(&c.Store, u.Members)
+	return c
+}
+
 // member opens the daemons of member i, counted from 1, and adds them to the stages.
 func (u *up) member(i int, order, state, time *daemon.Stage) error {
 	row := u.members[i-1]
-	c := assembly.DefaultConfig(filepath.Join(u.DataDir, row.Name))
-	c.Gateway = nil // the number of gateways is independent of the members
-	c.Locate(assembly.Location{Name: row.Store, Consensus: row.Consensus, Store: row.Store})
-	c.Consensus.Name, c.Consensus.Members, c.Consensus.SelfHeal, c.Consensus.AllListed = row.Name, u.members, u.Members > 1, true
-	c.Store.Engine, c.Store.EngineOptions = u.Engine, u.EngineOptions
-	c.Store.ExportBytesPerSecond = u.ExportBytesPerSecond
-	c.Flags = u.Flags
-	c.Lease.AutoCompactionMode, c.Lease.AutoCompactionRetention = u.AutoCompactionMode, u.AutoCompactionRetention
-	u.Memory.configureConsensus(&c.Consensus, u.Members)
-	u.Memory.configureStore(&c.Store, u.Members)
-	m, err := assembly.Open(c, assembly.Deps{
+	m, err := assembly.Open(u.memberConfig(row), assembly.Deps{
 		Log: u.Log, LogSuffix: address("", i), Dialer: u.fabric, Bus: u.bus,
 		Metrics: prometheus.WrapRegistererWith(prometheus.Labels{daemon.MemberLabel: row.Name}, u.registries[i-1]),
 	})

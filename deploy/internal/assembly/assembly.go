@@ -35,10 +35,9 @@ type Config struct {
 	Consensus consensusd.Config
 	Store     stored.Config
 	Lease     leased.Config
-	// Gateway is nil if the member has no gateway of its own.
-	Gateway *gatewayd.Config
-	// Flags holds arguments by the daemon's name. Open applies them to the other fields.
-	Flags map[string][]string
+	Gateway   gatewayd.Config
+	// WithoutGateway makes Open ignore Gateway.
+	WithoutGateway bool
 	// Settings are published in the member's status, beside those of Gateway.
 	Settings map[string]string
 }
@@ -46,10 +45,16 @@ type Config struct {
 // DefaultConfig returns the defaults of a member with a data directory. The caller must set the name and the
 // members of Consensus, and either call Locate or set Deps.Identify.
 func DefaultConfig(dataDir string) Config {
-	c := Config{Consensus: consensusd.DefaultConfig(), Store: stored.DefaultConfig(), Lease: leased.DefaultConfig(), Gateway: new(gatewayd.DefaultConfig())}
-	c.Consensus.DataDir, c.Store.DataDir = filepath.Join(dataDir, "consensus"), filepath.Join(dataDir, "store")
+	c := Config{Consensus: consensusd.DefaultConfig(), Store: stored.DefaultConfig(), Lease: leased.DefaultConfig(), Gateway: gatewayd.DefaultConfig()}
+	c.SetDataDir(dataDir)
 	c.Gateway.CacheBytes = 0 // a store in the same process responds as quickly as a cache
 	return c
+}
+
+// SetDataDir places the Raft log and the store in the member's data directory.
+func (c *Config) SetDataDir(dir string) {
+	c.Consensus.DataDir = filepath.Join(dir, "consensus")
+	c.Store.DataDir = filepath.Join(dir, "store")
 }
 
 // Location tells the daemons of a member where they find each other.
@@ -63,11 +68,14 @@ type Location struct {
 
 // Locate binds the store, the lessor and the gateway to the local consensusd, whose name and ID can both change.
 func (c *Config) Locate(l Location) {
-	c.Store.Name, c.Store.MemberConsensus = l.Name, []string{l.Consensus}
-	c.Lease.Consensus, c.Lease.Store = l.Consensus, l.Store
-	if g := c.Gateway; g != nil {
-		g.Name, g.Member, g.Consensus, g.LocalConsensus = l.Name, gatewayd.LocalMember, []string{l.Consensus}, l.Consensus
-	}
+	c.Store.Name = l.Name
+	c.Store.MemberConsensus = []string{l.Consensus}
+	c.Lease.Consensus = l.Consensus
+	c.Lease.Store = l.Store
+	c.Gateway.Name = l.Name
+	c.Gateway.Member = gatewayd.LocalMember
+	c.Gateway.Consensus = []string{l.Consensus}
+	c.Gateway.LocalConsensus = l.Consensus
 }
 
 // Deps is the environment of a member. Log, Metrics and Dialer are required. Open passes the other fields to the
@@ -108,10 +116,6 @@ func Open(c Config, d Deps) (*Member, error) {
 		return prometheus.WrapRegistererWith(prometheus.Labels{daemon.DaemonLabel: kind}, d.Metrics)
 	}
 	m := &Member{}
-	err := c.ApplyFlags()
-	if err != nil {
-		return m, err
-	}
 	consensus, err := consensusd.New(c.Consensus, consensusd.Deps{
 		Log: log("consensusd"), Metrics: metrics("consensusd"), Dialer: d.Dialer, Router: d.Router, Backup: d.Backup, Owner: d.Owner, FS: d.FS,
 	})
@@ -127,7 +131,7 @@ func Open(c Config, d Deps) (*Member, error) {
 		return m, err
 	}
 	m.Services = append(m.Services, store)
-	if c.Gateway != nil {
+	if !c.WithoutGateway {
 		m.directory = cluster.New(cluster.Config{Local: c.Lease.Consensus, Dialer: d.Dialer, Log: log("gatewayd")})
 	}
 	lessor, err := leased.New(c.Lease, leased.Deps{Log: log("leased"), Metrics: metrics("leased"), Dialer: d.Dialer, Directory: m.directory})
@@ -135,10 +139,10 @@ func Open(c Config, d Deps) (*Member, error) {
 		return m, err
 	}
 	m.Services = append(m.Services, lessor)
-	if c.Gateway == nil {
+	if c.WithoutGateway {
 		return m, nil
 	}
-	m.Gateway, err = gatewayd.New(*c.Gateway, gatewayd.Deps{
+	m.Gateway, err = gatewayd.New(c.Gateway, gatewayd.Deps{
 		Log: log("gatewayd"), Metrics: metrics("gatewayd"), Gatherer: d.Gatherer, Dialer: d.Dialer, Network: d.Network,
 		Directory: m.directory, CallMetrics: d.Metrics,
 	})

@@ -1,7 +1,6 @@
 package assembly
 
 import (
-	"errors"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -9,49 +8,42 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 )
 
-// OfferFlags adds the named flags to fs as the daemons declare them, unless fs already has them. The result returns
-// those that have been set, in the form of Config.Flags.
-func OfferFlags(fs *pflag.FlagSet, names ...string) func() map[string][]string {
-	defaults := DefaultConfig("")
-	declared := defaults.flagSets()
-	for _, name := range names {
-		for _, set := range declared {
-			if set.Lookup(name) != nil && fs.Lookup(name) == nil {
-				fs.AddFlag(set.Lookup(name))
-			}
-		}
-	}
-	return func() map[string][]string {
-		flags := map[string][]string{}
+// OfferFlags adds the named flags to fs as the daemons declare them, bound to the fields of c. Exactly one daemon must
+// declare each name.
+func (c *Config) OfferFlags(fs *pflag.FlagSet, names ...string) {
+	for _, declared := range c.flagSets() {
 		for _, name := range names {
-			value := fs.Lookup(name).Value.String()
-			if strings.HasSuffix(fs.Lookup(name).Value.Type(), "Slice") {
-				value = strings.TrimSuffix(strings.TrimPrefix(value, "["), "]")
-			}
-			for role, set := range declared {
-				if set.Lookup(name) != nil && fs.Changed(name) {
-					flags[role] = append(flags[role], "--"+name+"="+value)
-				}
+			if f := declared.Lookup(name); f != nil {
+				fs.AddFlag(f)
 			}
 		}
-		return flags
 	}
 }
 
-// ApplyFlags sets the fields that Flags names.
-func (c *Config) ApplyFlags() error {
-	var all []error
-	for role, set := range c.flagSets() {
-		all = append(all, set.Parse(c.Flags[role]))
+// Arguments returns the named flags of fs as arguments for separate daemons, by the name of the daemon that declares
+// them. It omits the flags that have not been set, so that the daemons' own variables apply.
+func Arguments(fs *pflag.FlagSet, names ...string) map[string][]string {
+	args := map[string][]string{}
+	for role, declared := range new(Config).flagSets() {
+		for _, name := range names {
+			if declared.Lookup(name) == nil || !fs.Changed(name) {
+				continue
+			}
+			value := fs.Lookup(name).Value
+			text := value.String()
+			if strings.HasSuffix(value.Type(), "Slice") {
+				text = text[1 : len(text)-1] // pflag prints a list in brackets
+			}
+			args[role] = append(args[role], "--"+name+"="+text)
+		}
 	}
-	return errors.Join(all...)
+	return args
 }
 
 // flagSets returns the flags of each daemon, bound to the fields of c.
 func (c *Config) flagSets() map[string]*pflag.FlagSet {
-	configs := map[string]daemon.Config{daemon.RoleConsensusd: &c.Consensus, daemon.RoleStored: &c.Store, daemon.RoleLeased: &c.Lease}
-	if c.Gateway != nil {
-		configs[daemon.RoleGatewayd] = c.Gateway
+	configs := map[string]daemon.Config{
+		daemon.RoleConsensusd: &c.Consensus, daemon.RoleStored: &c.Store, daemon.RoleLeased: &c.Lease, daemon.RoleGatewayd: &c.Gateway,
 	}
 	sets := map[string]*pflag.FlagSet{}
 	for role, config := range configs {

@@ -40,7 +40,6 @@ func (c *Config) clients() {
 	g.CORS, g.HostWhitelist = c.list("cors"), c.list("host-whitelist")
 	g.ExtensiveMetrics, g.WithoutJSON = c.values["metrics"] == "extensive", !c.on("enable-grpc-gateway")
 	g.Profiles = c.on("enable-pprof")
-	g.ElectionTimeout = c.Election
 }
 
 func (c *Config) requestLimits() {

@@ -26,7 +26,7 @@ const resolveTimeout = 30 * time.Second
 // changes nothing.
 func (c *Config) cluster() (problems []error) {
 	c.ForceNew = c.values["force-new-cluster"] == "true"
-	c.Strict = c.values["strict-reconfig-check"] == "true"
+	c.Consensus.StrictReconfig = c.values["strict-reconfig-check"] == "true"
 	state := c.values["initial-cluster-state"]
 	if state != "new" && state != "existing" {
 		problems = append(problems, fmt.Errorf("--initial-cluster-state=%s: use new or existing", state))

@@ -22,14 +22,17 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
-	"github.com/quartet-kv/quartet/gatewayd"
+	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
 	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/services/lib/trace"
 )
 
-// Config is what `quartet member` uses of etcd's flags.
+// Config is the configuration of `quartet member`.
 type Config struct {
+	// Config is Flags.Daemons with the values of etcd's flags. It lacks the members and the Location, which can
+	// depend on the Raft log.
+	assembly.Config
 	Name          string
 	DataDir       string
 	WALDir        string // the place of etcd's WAL and of a new Raft log, if it is outside DataDir
@@ -38,28 +41,15 @@ type Config struct {
 	Members       []Member
 	Existing      bool // the member was added to a running cluster
 	ForceNew      bool // make a cluster of one of the member's data
-	LearnersMax   int
-	TailEntries   int64 // of the log, kept for members that are behind
-	Strict        bool  // refuse changes of the membership that could cost the quorum
-	Token         string
-	Heartbeat     time.Duration
-	Election      time.Duration
-	QuotaBytes    int64 // 0 is none
-	CorruptCheck  time.Duration
-	// Compaction and Retention are --auto-compaction-mode and -retention, which
-	// leased checks.
-	Compaction, Retention string
-	LogLevel              string
-	WithoutEffect         []string // "--flag=value" and sometimes a reason, logged at INFO
-	Warnings              []string // complete messages, logged at WARN
+	LogLevel      string
+	WithoutEffect []string // "--flag=value" and sometimes a reason, logged at INFO
+	Warnings      []string // complete messages, logged at WARN
 	// PeerTLS is between members, nil for plaintext.
 	PeerTLS *transport.TLSInfo
 	Peers   Peers
 	Logs    Logs
 	// Trace says where traces go.
 	Trace trace.Config
-	// Gateway is all that is about clients.
-	Gateway gatewayd.Config
 	// Origins names the variable or the line of the file that has set a flag.
 	Origins settings.Origins
 	values  map[string]string
@@ -73,8 +63,12 @@ type Member struct {
 	PeerURLs []string
 }
 
-// Flags registers every flag of etcd on fs.
-type Flags struct{ fs *pflag.FlagSet }
+// Flags holds the flags of a member.
+type Flags struct {
+	// Daemons begins with the daemons' defaults. The caller binds Quartet's own flags to its fields.
+	Daemons assembly.Config
+	fs      *pflag.FlagSet
+}
 
 // Register adds etcd's flags to fs and returns what reads them later. Values other than Booleans are
 // kept as text, so that Config can report all invalid values together.
@@ -95,7 +89,7 @@ func Register(fs *pflag.FlagSet) *Flags {
 	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.TrimPrefix(name, experimental))
 	})
-	return &Flags{fs}
+	return &Flags{Daemons: assembly.DefaultConfig(""), fs: fs}
 }
 
 // experimental is in front of the names that many flags had until etcd 3.6.
@@ -106,7 +100,7 @@ const experimental = "experimental-"
 // unless an unusable password prevents the checks.
 // The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
-	c := Config{values: make(map[string]string), Origins: settings.Origins{}, Gateway: gatewayd.DefaultConfig()}
+	c := Config{values: make(map[string]string), Origins: settings.Origins{}}
 	c.onCommandLine = make(map[string]bool)
 	f.fs.Visit(func(set *pflag.Flag) { c.onCommandLine[set.Name] = true })
 	ownWarnings, err := f.ownEnvironment(environ, c.Origins)
@@ -119,6 +113,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 	} else {
 		problems = append(problems, invalid...)
 	}
+	c.Config = f.Daemons // every source has been read
 	c.Warnings = append(c.Warnings, settings.IgnoredFlags(f.fs)...)
 	if err := settings.CheckPasswords(f.fs); err != nil {
 		return c, c.Origins.Explain(errors.Join(append(problems, err)...))
@@ -173,42 +168,49 @@ const (
 	electionTicksMax   = 1000                  // heartbeats per election timeout, of consensusd
 )
 
+// timing reads the heartbeat interval and the election timeout, and derives the daemons' other timeouts from them.
 func (c *Config) timing() (problems []error) {
-	c.Heartbeat, c.Election = c.units("heartbeat-interval", time.Millisecond), c.units("election-timeout", time.Millisecond)
-	heartbeat, election := c.values["heartbeat-interval"], c.values["election-timeout"]
-	if c.Heartbeat == 0 {
+	heartbeat := c.units("heartbeat-interval", time.Millisecond)
+	election := c.units("election-timeout", time.Millisecond)
+	heartbeatFlag := "--heartbeat-interval=" + c.values["heartbeat-interval"]
+	electionFlag := "--election-timeout=" + c.values["election-timeout"]
+	if heartbeat == 0 {
 		problems = append(problems, errors.New("--heartbeat-interval=0: must be at least 1 millisecond"))
 	}
-	if c.Election/5 < c.Heartbeat {
-		problems = append(problems, fmt.Errorf("--election-timeout=%s: should be at least as 5 times as --heartbeat-interval=%s", election, heartbeat))
+	if election/5 < heartbeat {
+		problems = append(problems, fmt.Errorf("%s: should be at least as 5 times as %s", electionFlag, heartbeatFlag))
 	}
-	if c.Election > electionTimeoutMax {
-		problems = append(problems, fmt.Errorf("--election-timeout=%s: is too long, and should be set less than %d", election, electionTimeoutMax.Milliseconds()))
+	if election > electionTimeoutMax {
+		problems = append(problems, fmt.Errorf("%s: is too long, and should be set less than %d", electionFlag, electionTimeoutMax.Milliseconds()))
 	}
 	if problems != nil {
 		return problems
 	}
-	if c.Election < electionTimeoutMin {
-		c.Election = electionTimeoutMin
-		c.warn("--election-timeout=%s is below the minimum; using %v", election, c.Election)
+	if election < electionTimeoutMin {
+		election = electionTimeoutMin
+		c.warn("%s is below the minimum; using %v", electionFlag, election)
 	}
-	if c.Election/c.Heartbeat > electionTicksMax {
-		c.Heartbeat = c.Election / electionTicksMax
-		c.warn("--heartbeat-interval=%s is less than 1/%d of the election timeout; using %v", heartbeat, electionTicksMax, c.Heartbeat)
+	if election/heartbeat > electionTicksMax {
+		heartbeat = election / electionTicksMax
+		c.warn("%s is less than 1/%d of the election timeout; using %v", heartbeatFlag, electionTicksMax, heartbeat)
 	}
+	c.Consensus.HeartbeatInterval = heartbeat
+	c.Consensus.ElectionTimeout = election
+	c.Consensus.DiskStallMax = max(c.Consensus.DiskStallMax, election/4)
+	c.Lease.Grace = election
+	c.Gateway.ElectionTimeout = election
 	return nil
 }
 
 // storage reads the limits of the log and the store. The daemons validate them.
 func (c *Config) storage() {
-	c.TailEntries = c.integer("snapshot-catchup-entries")
-	c.LearnersMax = int(min(c.integer("max-learners"), math.MaxInt32))
-	c.QuotaBytes = max(0, c.integer("quota-backend-bytes")) // a negative quota disables the limit
-	c.CorruptCheck = max(0, c.duration("corrupt-check-time"))
-	compaction := AutoCompaction{Mode: c.values["auto-compaction-mode"], Retention: c.values["auto-compaction-retention"]}
-	compaction, warning := compaction.Normalize()
-	c.Compaction, c.Retention = compaction.Mode, compaction.Retention
-	if warning != "" {
+	c.Consensus.LogTailEntries = c.integer("snapshot-catchup-entries")
+	c.Consensus.LearnersMax = int(min(c.integer("max-learners"), math.MaxInt32))
+	c.Store.QuotaBytes = max(0, c.integer("quota-backend-bytes")) // a negative quota disables the limit
+	c.Store.CompareKeysInterval = max(0, c.duration("corrupt-check-time"))
+	c.Lease.AutoCompactionMode = c.values["auto-compaction-mode"]
+	c.Lease.AutoCompactionRetention = c.values["auto-compaction-retention"]
+	if warning := NormalizeCompaction(&c.Lease); warning != "" {
 		c.warn("%s", warning)
 	}
 }

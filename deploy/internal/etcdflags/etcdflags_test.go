@@ -28,7 +28,7 @@ func TestBothSpellingsAndDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Name != "m1" || c.DataDir != "m1.etcd" || c.Heartbeat != 200*time.Millisecond || c.Election != 2*time.Second {
+	if c.Name != "m1" || c.DataDir != "m1.etcd" || c.Consensus.HeartbeatInterval != 200*time.Millisecond || c.Consensus.ElectionTimeout != 2*time.Second {
 		t.Errorf("got %+v", c)
 	}
 	if !slices.Equal(c.Gateway.ClientListen, []string{"http://localhost:2379"}) || len(c.Members) != 1 || c.Members[0].Name != "m1" {
@@ -185,7 +185,7 @@ func TestConfigurationFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Name != "m1" || c.DataDir != "/data" || c.Heartbeat != 200*time.Millisecond || c.Gateway.TxnOpsMax != 128 || c.LogLevel != "debug" {
+	if c.Name != "m1" || c.DataDir != "/data" || c.Consensus.HeartbeatInterval != 200*time.Millisecond || c.Gateway.TxnOpsMax != 128 || c.LogLevel != "debug" {
 		t.Errorf("got %+v", c)
 	}
 	if g := c.Gateway; g.PingIntervalMin != 3*time.Second || !g.TLS.ClientCertAuth || g.TLS.TrustedCAFile != "ca.crt" || len(g.ClientListen) != 2 || !g.Profiles {

@@ -21,7 +21,8 @@ func (c *Config) addresses() (problems []error) {
 	for _, flag := range []string{"name", "initial-cluster"} {
 		v[flag] = strings.ToValidUTF8(v[flag], "\uFFFD") // etcd stores names as JSON, which does the same
 	}
-	c.Name, c.Token = cmp.Or(v["name"], "default"), v["initial-cluster-token"]
+	c.Name = cmp.Or(v["name"], "default")
+	c.Consensus.ClusterToken = v["initial-cluster-token"]
 	if v["initial-cluster"] == defaultCluster && (c.Name != "default" || v["discovery-srv"] != "") {
 		v["initial-cluster"] = "" // etcd cannot tell this value from no value
 	}

@@ -87,7 +87,7 @@ func (r *Auto) runOnce(ctx context.Context, log *slog.Logger, own allinone.Optio
 	defer cancel()
 	var staging sync.WaitGroup
 	if stage {
-		staging.Go(func() { staged = r.stageWithRetries(stageCtx, own.Engine, log, progress) })
+		staging.Go(func() { staged = r.stageWithRetries(stageCtx, log, progress) })
 	}
 	err = r.RunMember(ctx, member, func() {
 		ready()
@@ -104,12 +104,12 @@ func (r *Auto) runOnce(ctx context.Context, log *slog.Logger, own allinone.Optio
 }
 
 // stageWithRetries returns true when the work directory is complete, or false when ctx ends.
-func (r *Auto) stageWithRetries(ctx context.Context, engine string, log *slog.Logger, progress *restoreProgress) bool {
+func (r *Auto) stageWithRetries(ctx context.Context, log *slog.Logger, progress *restoreProgress) bool {
 	defer close(progress.ended)
 	for pause := restorePauseMin; ; pause = min(2*pause, restorePauseMax) {
 		log.Warn("all members are empty; restoring the backup")
 		progress.failure.Store(nil)
-		err := r.stage(ctx, engine, log)
+		err := r.stage(ctx, log)
 		if err == nil || ctx.Err() != nil {
 			return err == nil
 		}
@@ -122,10 +122,10 @@ func (r *Auto) stageWithRetries(ctx context.Context, engine string, log *slog.Lo
 }
 
 // stage restores the newest revision into the work directory, as a cluster of this member alone.
-func (r *Auto) stage(ctx context.Context, engine string, log *slog.Logger) (err error) {
+func (r *Auto) stage(ctx context.Context, log *slog.Logger) (err error) {
 	o := Backup{Options: DefaultOptions()}
-	o.Store.Engine = engine
-	o.Seed, err = Membership{Name: r.Config.Name, Token: r.Config.Token, PeerURLs: strings.Join(r.Config.AdvertisePeer, ",")}.Seed()
+	o.Store.Engine = r.Config.Store.Engine
+	o.Seed, err = Membership{Name: r.Config.Name, Token: r.Config.Consensus.ClusterToken, PeerURLs: strings.Join(r.Config.AdvertisePeer, ",")}.Seed()
 	if err != nil {
 		return err
 	}

@@ -143,7 +143,8 @@ func (c *testCluster) start(t *testing.T, size int) *testCluster {
 // openMember opens a member with empty data, and returns the function that starts it.
 func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) {
 	config, m := assembly.DefaultConfig(t.TempDir()), &member{}
-	config.Gateway, config.Store.Engine = nil, stored.EngineMemory
+	config.WithoutGateway = true
+	config.Store.Engine = stored.EngineMemory
 	config.Store.QuotaBytes = c.quota
 	cc := &config.Consensus
 	cc.Name, cc.Join, cc.SegmentBytes, cc.StrictReconfig = fmt.Sprint("m", i), join, 1<<20, false

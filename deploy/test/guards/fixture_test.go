@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/deploy/internal/allinone"
-	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/gatewayd"
@@ -145,13 +144,11 @@ func startMember(t *testing.T, certs, flags string) *endpoint {
 		"--advertise-client-urls=http://$client --heartbeat-interval=10 "+strings.ReplaceAll(flags, "--without-json", "--enable-grpc-gateway=false"))
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	parser := etcdflags.Register(fs)
-	own := assembly.OfferFlags(fs, "console-listen", "console-writes", "audit-log-file", "root-password-file")
+	allinone.AddMemberFlags(fs, &parser.Daemons)
 	check(t, fs.Parse(args))
 	config, err := parser.Config(nil)
 	check(t, err)
-	options := allinone.DefaultOptions()
-	options.Flags = own()
-	m, err := allinone.NewMember(config, options, e.log)
+	m, err := allinone.OpenMember(t.Context(), config, allinone.Options{}, e.log)
 	check(t, err)
 	run(t, m.Run)
 	check(t, m.Ready(testContext(t)))

@@ -203,9 +203,9 @@ func (p *process) memberConfig() assembly.Config {
 		})
 	}
 	m.world.settings.configureMember(&c)
-	m.world.limitMemory(c.Gateway)
-	m.world.configureAuth(c.Gateway)
-	m.world.configureInitialKeys(c.Gateway)
+	m.world.limitMemory(&c.Gateway)
+	m.world.configureAuth(&c.Gateway)
+	m.world.configureInitialKeys(&c.Gateway)
 	if m.store.lowQuotas.Load() > 0 {
 		c.Store.QuotaBytes = m.world.settings.QuotaBytes
 	}

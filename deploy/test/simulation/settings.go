@@ -212,7 +212,7 @@ func (s *settings) configureMember(c *assembly.Config) {
 	sc.SegmentBytes, sc.SyncInterval, sc.MemoryBudget, sc.ExportBytesPerSecond = s.SegmentBytes, s.SyncInterval, s.MemoryBudget, s.ExportRate
 	sc.QuotaBytes = s.QuotaBytes * ampleQuotaFactor
 	sc.RingBytesKept = s.WatchRingBytes
-	s.configureGateway(c.Gateway)
+	s.configureGateway(&c.Gateway)
 	c.Gateway.Fallback = s.Gateways > 1
 	if s.Inherit {
 		c.Gateway.TxnOpsMax = inheritedTxnOps

@@ -41,14 +41,8 @@ func Read(path string) ([]Entry, error) {
 	return entries, err
 }
 
-// ReadLenient is like Read, but accepts what etcd's decoder accepts: the last of repeated keys
-// counts, and a list may hold more than plain values.
-func ReadLenient(path string) ([]Entry, error) {
-	entries, _, err := ReadWithWarnings(path)
-	return entries, err
-}
-
-// ReadWithWarnings is like ReadLenient, and also returns a warning for each part of the file that it has skipped.
+// ReadWithWarnings is like Read, but accepts what etcd's decoder accepts: the last of repeated keys counts, and a list
+// may hold more than plain values. It returns a warning for each part of the file that it has skipped.
 func ReadWithWarnings(path string) ([]Entry, []string, error) { return read(path, dropRepeatedKeys) }
 
 // read returns the entries of a file's first document, and warnings about the rest. prepare may remove keys.
