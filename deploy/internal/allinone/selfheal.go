@@ -106,7 +106,7 @@ func (l leftovers) check() error {
 	if dir := install.Original(l.etcd.DataDir); dir != "" {
 		return fmt.Errorf(outdated+". To start empty, move that directory away", dir, "copy etcd's files back, ")
 	}
-	dir := RestoreDir(l.etcd.DataDir)
+	dir := install.Background.In(l.etcd.DataDir)
 	if _, err := os.Lstat(dir); err == nil {
 		return fmt.Errorf("%s is an unfinished restore, but the backup is now empty: correct --restore-from, or move that directory away to start empty", dir)
 	}

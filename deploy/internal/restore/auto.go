@@ -63,7 +63,7 @@ func (r *Auto) Run(ctx context.Context, log *slog.Logger, own allinone.Options, 
 			return err
 		}
 		if staged {
-			if err := allinone.CommitRestore(r.Config.DataDir); err != nil {
+			if err := install.Seal(filesys.OS(), r.Config.DataDir); err != nil {
 				return fmt.Errorf("commit the restored data: %w", err)
 			}
 			log.Warn("this member starts a new cluster from the backup; the other members will join it")
@@ -94,7 +94,7 @@ func (r *Auto) runOnce(ctx context.Context, log *slog.Logger, own allinone.Optio
 		cancel()
 		staging.Wait()
 		staged = false // the member has a live history
-		if err := os.RemoveAll(allinone.RestoreDir(r.Config.DataDir)); err != nil {
+		if err := os.RemoveAll(install.Background.In(r.Config.DataDir)); err != nil {
 			log.Warn("removing an unused restore failed; the next start tries again", "err", err)
 		}
 	})
