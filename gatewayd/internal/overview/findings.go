@@ -74,7 +74,7 @@ func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
 	switch {
 	case !slices.ContainsFunc(c.Members, (*gatewaypb.Member).GetRaftRunning):
 		all.Add(diagnosis.NoQuorum, "", "this gateway reaches no consensusd with a Raft log"+effect)
-	case c.Advice != "":
+	case !reachesMajority(c):
 		all.Add(diagnosis.NoQuorum.With(c.Advice), "", "this gateway reaches no quorum of the voters"+effect)
 	case !slices.ContainsFunc(c.Members, leads):
 		all.Add(diagnosis.NoLeader, "", "this gateway reaches no leader"+effect)
@@ -83,6 +83,21 @@ func (all *findings) addFailedReads(c *gatewaypb.Cluster, daemons []answers) {
 	default:
 		all.Add(diagnosis.ReadsFail, "", fmt.Sprintf("the leader has not confirmed a read, or no store has caught up with it, within %v", askMax))
 	}
+}
+
+// reachesMajority reports whether the consensusd of most voters has responded.
+func reachesMajority(c *gatewaypb.Cluster) bool {
+	var voters, running int
+	for _, m := range c.Members {
+		if !diagnosis.IsVoter(m) {
+			continue
+		}
+		voters++
+		if m.RaftRunning {
+			running++
+		}
+	}
+	return running > voters/2
 }
 
 // addOtherLeaders reports the leaders of other histories that are not listed as members. A separate gateway that has

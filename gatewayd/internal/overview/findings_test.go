@@ -83,3 +83,24 @@ func TestKindsOfFindingsAboutTheOverview(t *testing.T) {
 		t.Errorf("the findings are %q, want %q", got, want)
 	}
 }
+
+func TestOnlyVotersMakeAQuorum(t *testing.T) {
+	running := &gatewaypb.Member{Role: diagnosis.RoleFollower, RaftRunning: true}
+	silent := &gatewaypb.Member{Role: diagnosis.RoleFollower}
+	learner := &gatewaypb.Member{Role: diagnosis.RoleLearner, RaftRunning: true}
+	for name, c := range map[string]struct {
+		members []*gatewaypb.Member
+		want    diagnosis.Kind
+	}{
+		"two of three":      {[]*gatewaypb.Member{running, running, silent}, diagnosis.NoLeader},
+		"one of two":        {[]*gatewaypb.Member{running, silent}, diagnosis.NoQuorum},
+		"one and a learner": {[]*gatewaypb.Member{running, silent, learner}, diagnosis.NoQuorum},
+		"only a learner":    {[]*gatewaypb.Member{silent, learner}, diagnosis.NoQuorum},
+	} {
+		var found findings
+		found.addFailedReads(&gatewaypb.Cluster{Members: c.members}, nil)
+		if !found.Has(c.want) {
+			t.Errorf("%s: the findings are %v, want %s", name, found.List, c.want.Name)
+		}
+	}
+}
