@@ -43,7 +43,7 @@ export function watchCluster(signal) {
     for (const m of Cluster.members) m.state = States?.[m.id] ?? { Text: m.trouble }
     const samples = mergeSamples(status.samples, Samples ?? [])
     const events = mergeEvents(status.events, Events ?? [])
-    const since = Math.min(status.since, Since ?? Cluster.collected)
+    const since = Math.min(status.since, Since)
     publish({ cluster: Cluster, samples, events, since, error: null }, levels[Cluster.verdict.state], Cluster.verdict.state)
   }, error => {
     if (error.status === 403) publish({ cluster: null, error }, '', '')
