@@ -251,6 +251,36 @@ tests:
               action: Start the backup, or read its log, before the cluster compacts the revisions that the backup lacks.
       - {eval_time: 22m, alertname: QuartetBackupDown}
       - {eval_time: 35m, alertname: QuartetBackupDown, exp_alerts: *backupDown}
+  - name: blocked stores page unless most stores are healthy
+    interval: 1m
+    input_series:
+      - {series: 'quartet_stored_repair_blocked{cluster="one-of-three", instance="a"}', values: '1x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="one-of-three", instance="b"}', values: '0x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="one-of-three", instance="c"}', values: '0x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="two-of-three", instance="a"}', values: '1x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="two-of-three", instance="b"}', values: '1x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="two-of-three", instance="c"}', values: '0x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="one-down", instance="a"}', values: '1x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="one-down", instance="b"}', values: '0x9'}
+      - {series: 'quartet_stored_repair_blocked{cluster="one-down", instance="c"}', values: '0 stale'}
+      - {series: 'quartet_stored_repair_blocked{quartet="single", instance="a"}', values: '1x9'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuartetDataAtRisk}
+      - eval_time: 4m
+        alertname: QuartetDataAtRisk
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: two-of-three}
+            exp_annotations:
+              summary: 66.67% of the stores that Prometheus reaches serve no requests and cannot repair themselves
+              action: &atRisk Run `quartet status` with all endpoints to see what each store waits for. Keep all data directories, and stop no member. While the cluster serves, save a snapshot. Then follow "A store is fenced" in docs/troubleshooting.md.
+          - exp_labels: {severity: page, cluster: one-down}
+            exp_annotations:
+              summary: 50% of the stores that Prometheus reaches serve no requests and cannot repair themselves
+              action: *atRisk
+          - exp_labels: {severity: page, quartet: single}
+            exp_annotations:
+              summary: 100% of the stores that Prometheus reaches serve no requests and cannot repair themselves
+              action: *atRisk
   - name: repairs
     interval: 1m
     input_series:
@@ -265,14 +295,14 @@ tests:
       - eval_time: 3m
         alertname: QuartetRepairBlocked
         exp_alerts:
-          - exp_labels: {severity: page, instance: a}
+          - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: a cannot repair itself
-              action: Keep its data directory. Run `quartet status` with all endpoints to see what the member waits for. It may only be cut off from a cluster that serves.
-          - exp_labels: {severity: page, instance: b}
+              action: &blocked Run `quartet status` with all endpoints, because the member may only be cut off from a cluster that serves. Keep the member's data directory; it continues by itself when the named cause is removed. If its store is fenced, keep the member running with its data directory, and check its disk; the store repairs itself, or says what it waits for.
+          - exp_labels: {severity: ticket, instance: b}
             exp_annotations:
               summary: b cannot repair itself
-              action: Keep its data directory. Run `quartet status` with all endpoints to see what the member waits for. It may only be cut off from a cluster that serves.
+              action: *blocked
       - eval_time: 6m
         alertname: QuartetMemberRepaired
         exp_alerts:

@@ -6,14 +6,17 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 type rule struct {
 	Alert, Expr string
+	For         time.Duration
 	Labels      struct{ Severity string }
 	Annotations struct{ Action string }
 }
@@ -52,6 +55,66 @@ func TestAlertsHaveTheSeverityAndRemedyOfTheirFindings(t *testing.T) {
 	}
 }
 
+// generalAlerts fire for the findings of one severity, whatever their kind.
+var generalAlerts = []string{"QuartetRequestsFail", "QuartetDegraded"}
+
+// alertsWithoutFinding report a rate, a trend or a past event. The status has no finding for these, so none may page.
+var alertsWithoutFinding = []string{
+	"QuartetGatewayNeedsStores", "QuartetLeaderChanges", "QuartetSlowLog", "QuartetMemberRepaired", "QuartetIndexRebuilt",
+	"QuartetScrubOverdue", "QuartetWritesLeftOpen", "QuartetFailedCalls", "QuartetBackupFailing", "QuartetBackupGaps",
+}
+
+// TestCatalogueGivesEachAlertItsSeverity starts from the rules, so that no alert can stay outside the catalogue. The tests
+// TestSignalsOf... check with real faults that an alert belongs to the finding under which it is declared.
+func TestCatalogueGivesEachAlertItsSeverity(t *testing.T) {
+	rules := readRules(t)
+	severities := map[string]string{}
+	for _, name := range alertsWithoutFinding {
+		severities[name] = diagnosis.Ticket
+	}
+	for _, name := range generalAlerts {
+		_, selected, _ := strings.Cut(rules[name].Expr, `quartet_gatewayd_findings{severity="`)
+		severities[name], _, _ = strings.Cut(selected, `"`)
+	}
+	for _, k := range diagnosis.Catalogue() {
+		for name := range strings.FieldsSeq(k.Alerts) {
+			severities[name] = k.Severity
+		}
+		if e := k.Escalation; e.Alert != "" {
+			severities[e.Alert] = diagnosis.Page
+			if rules[e.Alert].For != e.After {
+				t.Errorf("%s fires after %v, but the finding %s escalates after %v", e.Alert, rules[e.Alert].For, k.Name, e.After)
+			}
+		}
+	}
+	for name, r := range rules {
+		want, declared := severities[name]
+		if !declared {
+			t.Errorf("%s belongs to no finding; name it in the catalogue, under each finding whose condition fires it", name)
+		} else if r.Labels.Severity != want {
+			t.Errorf("%s has the severity %s, want %s", name, r.Labels.Severity, want)
+		}
+	}
+}
+
+func TestReferenceListsEachAlertUnderItsSeverity(t *testing.T) {
+	testcache.Disable()
+	text, err := os.ReadFile("../../../docs/reference/alerts.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	pages, tickets, _ := strings.Cut(string(text), "### Tickets")
+	for name, r := range readRules(t) {
+		section := tickets
+		if r.Labels.Severity == diagnosis.Page {
+			section = pages
+		}
+		if !strings.Contains(section, "\n| `"+name+"` |") {
+			t.Errorf("alerts.md does not list %s under the severity %s", name, r.Labels.Severity)
+		}
+	}
+}
+
 const findingsIntro = `# Findings
 
 <!-- Generated from services/lib/diagnosis/catalogue.go by: %s -->
@@ -78,6 +141,9 @@ func TestFindingsReference(t *testing.T) {
 			when := k.When
 			if k.Alerts != "" {
 				when += " Alert: `" + strings.ReplaceAll(k.Alerts, " ", "`, `") + "`."
+			}
+			if e := k.Escalation; e.Alert != "" {
+				when += fmt.Sprintf(" `%s` pages after %.0f min if %s.", e.Alert, e.After.Minutes(), e.When)
 			}
 			impairs := map[bool]string{true: "yes", false: "no"}[k.Impairs]
 			fmt.Fprintf(&page, "| `%s` | `%s` | %s | %s | %s | %s |\n", k.Name, k.Category, k.Subject, impairs, when, k.Remedy)

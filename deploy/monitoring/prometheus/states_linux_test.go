@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/machines"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/lib/diagnosis"
 )
 
 // state is a fault of the first count processes of one kind.
@@ -45,8 +46,77 @@ func TestSignalsOfSeparateDaemons(t *testing.T) {
 	checkStates(t, "", "consensusd", "stored", "leased", "gatewayd")
 }
 
-// checkStates takes one cluster through all states. Its Prometheus also scrapes a healthy cluster.
-func checkStates(t *testing.T, label string, daemons ...string) {
+// TestSignalsOfFencedStores fences one store after the other. The first is a ticket, the second puts the data at
+// risk, and the third stops the cluster.
+func TestSignalsOfFencedStores(t *testing.T) {
+	c := startInNamespaces(t, "main", "member")
+	if c == nil {
+		return
+	}
+	client, err := c.Client(endpoint)
+	must(t, err)
+	defer client.Close()
+	value := make([]byte, 500_000)
+	_, _ = rand.Read(value) // it never fails
+	_, err = client.Put(t.Context(), "large", string(value))
+	must(t, err)
+	c.await("the replication", c.green)
+
+	c.fence("member1")
+	c.await("one fenced store", func(ctx context.Context) error {
+		got := c.signals(ctx)
+		declared := strings.Fields(diagnosis.StoreFenced.Alerts + " QuartetDegraded")
+		slices.Sort(declared)
+		firing := slices.Compact(slices.Sorted(slices.Values(got.alerts["ticket"])))
+		if got.probe != nil || !got.agree("Degraded", "ticket") || !strings.Contains(got.status, "member m1: fenced") || !slices.Equal(firing, declared) {
+			return errors.New(got.String())
+		}
+		return nil
+	})
+
+	c.fence("member2")
+	c.await("two fenced stores", func(ctx context.Context) error {
+		got := c.signals(ctx)
+		if got.probe != nil || !slices.Equal(got.alerts["page"], []string{diagnosis.StoreFenced.Escalation.Alert}) {
+			return errors.New(got.String())
+		}
+		return nil
+	})
+
+	c.fence("member3")
+	c.await("three fenced stores", func(ctx context.Context) error {
+		got := c.signals(ctx)
+		if got.probe == nil || !slices.Contains(got.alerts["page"], "QuartetRequestsFail") {
+			return errors.New(got.String())
+		}
+		t.Logf("alerts %v", got.alerts)
+		return nil
+	})
+}
+
+// fence corrupts the largest segment of a member's store, and restarts the member without permission to repair that store.
+func (c *watched) fence(member string) {
+	must(c.t, c.Terminate(c.t.Context(), member))
+	segments, err := filepath.Glob(filepath.Join(c.disks, member, "data", "store", "*", "segments", "*.seg"))
+	must(c.t, err)
+	var path string
+	var largest []byte
+	for _, segment := range segments {
+		content, err := os.ReadFile(segment)
+		must(c.t, err)
+		if len(content) > len(largest) {
+			path = segment
+			largest = content
+		}
+	}
+	largest[len(largest)/2]++
+	must(c.t, os.WriteFile(path, largest, 0o600))
+	must(c.t, c.RestartWith(member, "--scrub-interval=50ms", "--repairs-per-day=0"))
+}
+
+// startInNamespaces runs the test again in namespaces of its own. There it returns a healthy cluster, whose Prometheus also
+// scrapes a second cluster. In the outer process it returns nil, after the inner test has ended.
+func startInNamespaces(t *testing.T, label string, daemons ...string) *watched {
 	tier.Prometheus.Require(t)
 	tier.Long.Require(t)
 	binaries := harness.NewBinaries(t.TempDir())
@@ -55,10 +125,19 @@ func checkStates(t *testing.T, label string, daemons ...string) {
 	inside, err := machines.InOwnNamespaces(t, env...)
 	must(t, err)
 	if !inside {
-		return
+		return nil
 	}
 	c := startWatched(t, binaries, label, daemons)
 	c.await("the start", c.green)
+	return c
+}
+
+// checkStates takes one cluster through all states.
+func checkStates(t *testing.T, label string, daemons ...string) {
+	c := startInNamespaces(t, label, daemons...)
+	if c == nil {
+		return
+	}
 	if daemons[0] == "member" {
 		c.checkRisks()
 	}

@@ -87,13 +87,18 @@ func commandLine(daemon string, number int, metrics string) []string {
 	return strings.Fields(strings.NewReplacer("@", "127.0.0.1:", "#", fmt.Sprint(number)).Replace(daemon + " " + pattern + metrics))
 }
 
-// startPrometheus evaluates the shipped rules. Delays of up to five minutes, and those of the risks, are shortened to two scrapes.
+// startPrometheus evaluates the shipped rules. Delays of up to five minutes, and those of the risks and of a fenced store,
+// are shortened to two scrapes.
 func (c *watched) startPrometheus(targets []string) {
 	rules, err := os.ReadFile("alerts.yml")
 	must(c.t, err)
 	rules = regexp.MustCompile(`for: (30s|[1-5]m)`).ReplaceAll(rules, []byte("for: 4s"))
+	slow := []string{"QuartetStoreFenced"}
 	for _, r := range risks {
-		rules = regexp.MustCompile(`(?s)(alert: `+r.alert+`.*?for:) \w+`).ReplaceAll(rules, []byte("$1 4s"))
+		slow = append(slow, r.alert)
+	}
+	for _, alert := range slow {
+		rules = regexp.MustCompile(`(?s)(alert: `+alert+`.*?for:) \w+`).ReplaceAll(rules, []byte("$1 4s"))
 	}
 	config := "global: {scrape_interval: 2s, evaluation_interval: 1s}\nrule_files: [alerts.yml]\n" +
 		"scrape_configs: [{job_name: all, static_configs: [" + strings.Join(targets, ", ") + "]}]\n"

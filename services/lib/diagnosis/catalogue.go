@@ -1,5 +1,7 @@
 package diagnosis
 
+import "time"
+
 const (
 	// orCompact ends a remedy for a lack of space. It comes last, because a compaction discards old revisions.
 	orCompact  = "; or, if `quartet usage` shows history that no client needs, save a snapshot and compact it"
@@ -8,6 +10,14 @@ const (
 	remedyGateway = "restart the gateway, or check its network; a gateway that is permanently gone is forgotten after 10 minutes"
 	remedySplit   = "keep all data directories, because each side may have writes that the other lacks; " +
 		`send all clients to one side, and follow "Two histories" in docs/troubleshooting.md`
+)
+
+// The escalations that several tickets share.
+var (
+	// lastGateway pages even while compact members serve, because the clients may know only the separate gateways.
+	lastGateway = Escalation{Alert: "QuartetNoGateway", After: time.Minute, When: "no other separate gateway is up"}
+	// dataAtRisk pages even while the cluster serves, because one more fault can destroy the last good store.
+	dataAtRisk = Escalation{Alert: "QuartetDataAtRisk", After: 2 * time.Minute, When: "at least half of the stores cannot repair themselves"}
 )
 
 // The findings that page. A member that does not respond may be stopped, cut off or misconfigured, so no remedy replaces it.
@@ -30,7 +40,7 @@ var (
 		When:   "A write of the gateway has waited for its result for 10 seconds.",
 		Remedy: "follow the other findings; without any, check this gateway's log and its network, and restart it"})
 	Corrupt = declare(Kind{Name: "corrupt", Category: "alarm", Severity: Page, Impairs: true, Subject: "alarm",
-		When: "The CORRUPT alarm is active.", Alerts: "QuartetStoreFenced",
+		When:   "The CORRUPT alarm is active.",
 		Remedy: "keep the member's data directory; `quartet status` shows the repair, or what it waits for"})
 	NoSpace = declare(Kind{Name: "nospace", Category: "alarm", Severity: Page, Impairs: true, Subject: "alarm",
 		When:   "The NOSPACE alarm is active.",
@@ -58,14 +68,14 @@ var (
 		When: "A daemon of a member does not respond within 2 seconds.", Alerts: "QuartetDaemonDown",
 		Remedy: "start what has stopped, with its data directory; if it exits again, its log gives the cause; if it runs, check its disks and the network"})
 	MemberWaits = declare(Kind{Name: "member-waits", Category: "member", Severity: Ticket, Impairs: true, Subject: "member NAME",
-		When:   "A member waits for a Raft log, or for the means to repair its store.",
-		Remedy: "keep the member's data directory; it continues by itself when the named cause is removed"})
+		When: "A member waits for a Raft log, or for the means to repair its store.", Alerts: "QuartetRepairBlocked",
+		Remedy: "keep the member's data directory; it continues by itself when the named cause is removed", Escalation: dataAtRisk})
 	MemberDetached = declare(Kind{Name: "member-detached", Category: "member", Severity: Ticket, Impairs: true, Subject: "member NAME",
 		When:   "A store or a lessor runs, but does not reach a daemon that it needs.",
 		Remedy: "read the log of that daemon, and check its network; keep any data directory"})
 	StoreFenced = declare(Kind{Name: "store-fenced", Category: "member", Severity: Ticket, Impairs: true, Subject: "member NAME",
-		When:   "A store has stopped serving until it is repaired.",
-		Remedy: "keep the member running with its data directory, and check its disk; the store repairs itself, or says what it waits for"})
+		When: "A store has stopped serving until it is repaired.", Alerts: "QuartetStoreFenced QuartetRepairBlocked",
+		Remedy: "keep the member running with its data directory, and check its disk; the store repairs itself, or says what it waits for", Escalation: dataAtRisk})
 	StoreBusy = declare(Kind{Name: "store-busy", Category: "member", Severity: Ticket, Impairs: true, Subject: "member NAME",
 		When:   "A store receives a state transfer, converts its data or rebuilds its index.",
 		Remedy: "wait until it has finished; keep the member running, and stop no other member"})
@@ -96,9 +106,11 @@ var (
 		When:   "A gateway differs from the members in a setting that clients can notice.",
 		Remedy: "give the gateway and all members the same setting"})
 	GatewayDown = declare(Kind{Name: "gateway-down", Category: "outage", Severity: Ticket, Impairs: true, Subject: "gatewayd NAME",
-		When: "A registered gateway has not reported for 10 seconds.", Alerts: "QuartetOutage", Remedy: remedyGateway})
+		When: "A registered gateway has not reported for 10 seconds.", Alerts: "QuartetOutage",
+		Remedy: remedyGateway, Escalation: lastGateway})
 	GatewayGone = declare(Kind{Name: "gateway-gone", Category: "outage", Severity: Ticket, Subject: "gatewayd NAME",
-		When: "The registration of a silent gateway has expired, which takes 15 seconds by default.", Alerts: "QuartetOutage", Remedy: remedyGateway})
+		When: "The registration of a silent gateway has expired, which takes 15 seconds by default.", Alerts: "QuartetOutage",
+		Remedy: remedyGateway, Escalation: lastGateway})
 	NATSDown = declare(Kind{Name: "nats", Category: "outage", Severity: Ticket, Impairs: true, Subject: "nats NAME",
 		When: "NATS delivers no changes to a gateway.", Alerts: "QuartetOutage",
 		Remedy: "restart NATS, or check its permissions, the network and each --nats; until then, the gateways read the change feed from the stores"})
@@ -112,8 +124,9 @@ var (
 		When:   "An endpoint in `--endpoints` fails, or responds more than 5 seconds after another.",
 		Remedy: "check that the gateway is running and reachable, and check --endpoints, --user, --cacert, --cert and --key"})
 	EndpointCutOff = declare(Kind{Name: "endpoint-cut-off", Category: "endpoint", Severity: Ticket, Impairs: true, Subject: "endpoint NAME",
-		When:   "An endpoint in `--endpoints` reaches no leader, while another one does.",
-		Remedy: "check the network between this endpoint and the members, and then its log; its clients can use the other endpoints"})
+		When:       "An endpoint in `--endpoints` reaches no leader, while another one does.",
+		Remedy:     "check the network between this endpoint and the members, and then its log; its clients can use the other endpoints",
+		Escalation: Escalation{Alert: "QuartetGatewayWithoutQuorum", After: time.Minute, When: "Prometheus scrapes that endpoint, whose own finding is a page"}})
 	CertificateExpires = declare(Kind{Name: "certificate", Severity: Ticket, Subject: "configuration of NAME",
 		When: "A certificate has expired, or expires within 28 days.", Alerts: "QuartetCertificateExpires",
 		Remedy: "replace the certificate, because new connections fail after its end; only NATS then needs a restart"})

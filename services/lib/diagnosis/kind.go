@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
@@ -35,8 +36,19 @@ type Kind struct {
 	// When describes the condition for the reference page.
 	When   string
 	Remedy string
-	// Alerts names the alerts for the same condition, separated by spaces. They must have the same severity and remedy.
+	// Alerts names the alerts that this finding's condition fires, separated by spaces. They must have the same severity
+	// and remedy.
 	Alerts string
+	// Escalation is the zero value unless the condition can also fire an alert that pages.
+	Escalation Escalation
+}
+
+// Escalation is an alert that pages for the condition of a ticket, although the finding itself stays a ticket.
+type Escalation struct {
+	Alert string
+	// When describes the cases that page, for the reference page. After is how long such a case must last.
+	When  string
+	After time.Duration
 }
 
 var catalogue []Kind

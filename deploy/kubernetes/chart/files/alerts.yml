@@ -1,6 +1,6 @@
 # Alerts with the severity "page" need immediate attention; those with "ticket" or "warning" can wait for working hours.
 # The annotation "action" of each alert gives the remedy. An alert for the condition of a finding has the severity and the
-# remedy of that finding in services/lib/diagnosis/catalogue.go.
+# remedy of that finding in services/lib/diagnosis/catalogue.go, unless the catalogue declares it as an escalation.
 # Jobs are named after the daemons, as in prometheus.yml. Name the job "member" if its targets are
 # `quartet member` processes or the gateways of `quartet up`. In a job whose name contains "etcd", a target is such a
 # member, unless its label "daemon" names a separate daemon.
@@ -145,19 +145,28 @@ groups:
           summary: "Store {{ $labels.instance }} is {{ $value | humanize }} entries behind the Raft log"
           action: Let the store catch up; if it stays behind, check the load, the disk and the network of the member.
       - alert: QuartetStoreFenced
+        # Like the next alert, it describes one member. QuartetDataAtRisk pages if too few healthy stores remain.
         expr: quartet_stored_fenced == 1
         for: 30m
-        labels: {severity: page}
+        labels: {severity: ticket}
         annotations:
           summary: "Store {{ $labels.instance }} is fenced and serves no requests, because its data is corrupt or differs from the majority"
-          action: Keep the member's data directory; `quartet status` shows the repair, or what it waits for.
+          action: Run `quartet status` to see the repair. Keep the member running with its data directory, and check its disk; the store repairs itself, or says what it waits for.
       - alert: QuartetRepairBlocked
         expr: quartet_stored_repair_blocked == 1 or quartet_consensusd_repair_blocked == 1
         for: 2m
-        labels: {severity: page}
+        labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot repair itself"
-          action: Keep its data directory. Run `quartet status` with all endpoints to see what the member waits for. It may only be cut off from a cluster that serves.
+          action: Run `quartet status` with all endpoints, because the member may only be cut off from a cluster that serves. Keep the member's data directory; it continues by itself when the named cause is removed. If its store is fenced, keep the member running with its data directory, and check its disk; the store repairs itself, or says what it waits for.
+      - alert: QuartetDataAtRisk
+        # The cluster may still serve, but a fenced store copies the data only while a majority of the stores is healthy.
+        expr: avg by (cluster, quartet) (quartet_stored_repair_blocked) >= 0.5
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the stores that Prometheus reaches serve no requests and cannot repair themselves"
+          action: Run `quartet status` with all endpoints to see what each store waits for. Keep all data directories, and stop no member. While the cluster serves, save a snapshot. Then follow "A store is fenced" in docs/troubleshooting.md.
       - alert: QuartetMemberRepaired
         expr: |
           time() - (quartet_stored_last_repair_timestamp_seconds > 0) < 3600
