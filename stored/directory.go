@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/services/lib/clock"
+	dirlayout "github.com/quartet-kv/quartet/services/lib/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 
@@ -14,6 +15,9 @@ import (
 const directoryCheckInterval = time.Second
 
 var errRemoved = errors.New("files of the running store were removed")
+
+// DirLayout describes the files in the data directory of a store.
+func DirLayout() dirlayout.Layout { return datadir.Layout() }
 
 // lockDirectory creates and locks the data directory, unless the store already holds the directory at that path.
 func (s *Stored) lockDirectory() error {
@@ -63,8 +67,8 @@ func (s *Stored) watchDirectory(ctx context.Context) error {
 	return errRemoved
 }
 
-// markRunning records that an instance may apply entries beyond its last checkpoint (see Killed). The caller calls
-// markStopped after a clean stop. The record of an earlier kill stays until the store has caught up with the log.
+// markRunning records that an instance may apply entries beyond its last checkpoint (see offline.Killed). The caller
+// calls markStopped after a clean stop. The record of an earlier kill stays until the store has caught up with the log.
 func (s *Stored) markRunning(in *instance) (markStopped func()) {
 	set := func(running bool) {
 		if err := s.dir.SetRunning(running); err != nil {

@@ -1,10 +1,6 @@
 package stored
 
 import (
-	"fmt"
-	"slices"
-	"strings"
-
 	"github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
@@ -14,12 +10,7 @@ func DurableEngines() []string { return datadir.DurableEngines() }
 
 // CheckDurableEngine returns an error unless this program has a durable engine of the given name. It accepts the empty
 // name, which selects the engine that a directory has, or Badger for a new directory.
-func CheckDurableEngine(name string) error {
-	if names := datadir.DurableEngines(); name != "" && !slices.Contains(names, name) {
-		return fmt.Errorf("--engine=%s: use %s", name, strings.Join(names, " or "))
-	}
-	return nil
-}
+func CheckDurableEngine(name string) error { return datadir.CheckDurableEngine(name) }
 
 // RegisterEngine adds a durable storage engine to this program. Config.Engine and the flag --engine then accept
 // its name. Call it before the program opens a store or builds its commands.

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // putter applies revisions with one put of 256 bytes each. It visits all keys in a scattered order.
@@ -21,7 +22,7 @@ type putter struct {
 	random *rand.ChaCha8
 }
 
-func (p putter) apply(b *testing.B, i *stored.Import, revisions int) {
+func (p putter) apply(b *testing.B, i *offline.Import, revisions int) {
 	const prefix, scatter = "/registry/objects/", 7_368_787 // a prime
 	events := []*mvccpb.Event{put(prefix, 2, p.lease)}
 	item := events[0].Kv
@@ -36,8 +37,8 @@ func (p putter) apply(b *testing.B, i *stored.Import, revisions int) {
 	}
 }
 
-func emptyImport(b *testing.B) (*stored.Import, string) {
-	return openImport(b, stored.RestoreConfig{File: etcdHistory{}.snapshot(b, etcdSnapshot{}), Engine: stored.EngineBadger})
+func emptyImport(b *testing.B) (*offline.Import, string) {
+	return openImport(b, offline.RestoreConfig{File: etcdHistory{}.snapshot(b, etcdSnapshot{}), Engine: stored.EngineBadger})
 }
 
 // BenchmarkImport applies a million revisions and finishes the store, as a restore of a backup does.
@@ -49,7 +50,7 @@ func BenchmarkImport(b *testing.B) {
 			for b.Loop() {
 				i, _ := emptyImport(b)
 				p.apply(b, i, revisions)
-				if info := finish(b, i, stored.FinishOptions{}); info.Keys != p.keys {
+				if info := finish(b, i, offline.FinishOptions{}); info.Keys != p.keys {
 					b.Fatalf("%d keys", info.Keys)
 				}
 			}
@@ -74,7 +75,7 @@ func BenchmarkImportCutOver(b *testing.B) {
 		p.apply(b, i, int(p.keys))
 		timed("prepare-ms", func() { noError(b, i.Prepare()) })
 		timed("apply-100k-ms", func() { p.apply(b, i, 100_000) })
-		timed("finish-ms", func() { finish(b, i, stored.FinishOptions{Shared: true}) })
+		timed("finish-ms", func() { finish(b, i, offline.FinishOptions{Shared: true}) })
 		c := newImportedCluster(b)
 		var r running
 		timed("start-ms", func() {
@@ -90,11 +91,12 @@ func BenchmarkImportSnapshot(b *testing.B) {
 	p := putter{keys: 1_000_000, random: rand.NewChaCha8([32]byte{})}
 	i, dir := emptyImport(b)
 	p.apply(b, i, int(p.keys))
-	finish(b, i, stored.FinishOptions{})
+	finish(b, i, offline.FinishOptions{})
 	file := filepath.Join(b.TempDir(), "snapshot.db")
-	_, err := stored.SaveSnapshot(dir, stored.EngineBadger, file, discard, nil)
+	_, err := offline.SaveSnapshot(dir, stored.EngineBadger, file, discard, nil)
 	noError(b, err)
 	for b.Loop() {
-		noError(b, stored.Restore(stored.RestoreConfig{File: file, DataDir: b.TempDir(), Engine: stored.EngineBadger, Epoch: 2}, discard, nil))
+		_, err := offline.Restore(offline.RestoreConfig{File: file, DataDir: b.TempDir(), Engine: stored.EngineBadger, Epoch: 2}, discard, nil)
+		noError(b, err)
 	}
 }

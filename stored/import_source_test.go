@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 var discard = slog.New(slog.DiscardHandler)
@@ -76,7 +77,7 @@ func (h etcdHistory) at(revision int64) (all []*mvccpb.KeyValue) {
 }
 
 // apply brings an import to a revision.
-func (h etcdHistory) apply(t testing.TB, i *stored.Import, to int64) {
+func (h etcdHistory) apply(t testing.TB, i *offline.Import, to int64) {
 	t.Helper()
 	for revision := i.Revision() + 1; revision <= to; revision++ {
 		noError(t, i.Apply(revision, h[revision-2]))
@@ -152,21 +153,21 @@ func (h etcdHistory) writeBuckets(t testing.TB, s etcdSnapshot, write func(bucke
 }
 
 // open starts an import of a snapshot into a new directory.
-func (h etcdHistory) open(t testing.TB, s etcdSnapshot) (*stored.Import, string) {
+func (h etcdHistory) open(t testing.TB, s etcdSnapshot) (*offline.Import, string) {
 	t.Helper()
-	return openImport(t, stored.RestoreConfig{File: h.snapshot(t, s), Engine: stored.EnginePebble})
+	return openImport(t, offline.RestoreConfig{File: h.snapshot(t, s), Engine: stored.EnginePebble})
 }
 
-func openImport(t testing.TB, c stored.RestoreConfig) (i *stored.Import, dir string) {
+func openImport(t testing.TB, c offline.RestoreConfig) (i *offline.Import, dir string) {
 	t.Helper()
 	c.DataDir, c.Epoch = filepath.Join(t.TempDir(), "store"), 2
-	i, err := stored.OpenImport(c, discard, nil)
+	i, err := offline.OpenImport(c, discard, nil)
 	noError(t, err)
 	t.Cleanup(func() { noError(t, i.Close()) })
 	return i, c.DataDir
 }
 
-func finish(t testing.TB, i *stored.Import, o stored.FinishOptions) stored.ImportInfo {
+func finish(t testing.TB, i *offline.Import, o offline.FinishOptions) offline.ImportInfo {
 	t.Helper()
 	info, err := i.Finish(o)
 	noError(t, err)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -23,6 +22,8 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 func sameKeys(t *testing.T, what string, got, want []*mvccpb.KeyValue) {
@@ -32,7 +33,7 @@ func sameKeys(t *testing.T, what string, got, want []*mvccpb.KeyValue) {
 	}
 }
 
-func importedKeys(t *testing.T, i *stored.Import) (all []*mvccpb.KeyValue) {
+func importedKeys(t *testing.T, i *offline.Import) (all []*mvccpb.KeyValue) {
 	t.Helper()
 	noError(t, i.Each(func(item *mvccpb.KeyValue) error {
 		got, err := i.Get(item.Key)
@@ -134,16 +135,18 @@ func TestImportKeepsKeysHistoryAndLeases(t *testing.T) {
 			if item, err := i.Get([]byte("missing")); item != nil || err != nil {
 				t.Errorf("a missing key returned %v, %v", item, err)
 			}
-			if info := finish(t, i, stored.FinishOptions{}); info.Revision != last || info.Keys != int64(len(h.at(last))) || info.Leases != sourceLeases {
+			if info := finish(t, i, offline.FinishOptions{}); info.Revision != last || info.Keys != int64(len(h.at(last))) || info.Leases != sourceLeases {
 				t.Errorf("finished with %+v", info)
 			}
-			_, err := stored.Verify(dir, stored.EnginePebble, discard, nil)
+			_, err := offline.Verify(dir, stored.EnginePebble, discard, nil)
 			noError(t, err)
 
 			// The store and its own snapshot must both equal the source.
-			again := stored.RestoreConfig{File: filepath.Join(t.TempDir(), "saved.db"), DataDir: t.TempDir(), Engine: stored.EnginePebble, Epoch: 2}
-			_, err = stored.SaveSnapshot(dir, stored.EnginePebble, again.File, discard, nil)
-			noError(t, errors.Join(err, stored.Restore(again, discard, nil)))
+			again := offline.RestoreConfig{File: filepath.Join(t.TempDir(), "saved.db"), DataDir: t.TempDir(), Engine: stored.EnginePebble, Epoch: 2}
+			_, err = offline.SaveSnapshot(dir, stored.EnginePebble, again.File, discard, nil)
+			noError(t, err)
+			_, err = offline.Restore(again, discard, nil)
+			noError(t, err)
 			cl := newImportedCluster(t)
 			for _, dir := range []string{dir, again.DataDir} {
 				cl.checkImported(t, cl.start(dir, config(stored.EnginePebble, dir)).client, h, max(c.base.compact, 1), last)
@@ -155,10 +158,10 @@ func TestImportKeepsKeysHistoryAndLeases(t *testing.T) {
 func TestImportContinuesAPlaceholderAndBumps(t *testing.T) {
 	h := randomHistory(10)
 	file := h.snapshot(t, etcdSnapshot{revision: 10, compact: 1000, bumpTo: 1000})
-	i, dir := openImport(t, stored.RestoreConfig{File: file, Engine: stored.EngineBadger, Bump: 500})
+	i, dir := openImport(t, offline.RestoreConfig{File: file, Engine: stored.EngineBadger, Bump: 500})
 	e := put("next", 1001, 0)
 	noError(t, i.Apply(1001, []*mvccpb.Event{e}))
-	if info := finish(t, i, stored.FinishOptions{}); info.Revision != 1501 {
+	if info := finish(t, i, offline.FinishOptions{}); info.Revision != 1501 {
 		t.Errorf("finished with %+v", info)
 	}
 	c := newImportedCluster(t)
@@ -184,7 +187,7 @@ func TestSharedImportsFormOneCluster(t *testing.T) {
 		noError(t, i.Prepare())
 		h.apply(t, i, last)
 		noError(t, i.ReplaceAuth(agreed))
-		digests = append(digests, finish(t, i, stored.FinishOptions{Shared: true, Compact: compact}).Digest)
+		digests = append(digests, finish(t, i, offline.FinishOptions{Shared: true, Compact: compact}).Digest)
 		clients = append(clients, c.start(fmt.Sprint(n), config(stored.EnginePebble, dir)).client)
 		c.checkImported(t, clients[n], h, compact, last)
 		_, err := clients[n].WaitCompacted(c.ctx, &storepb.WaitCompactedRequest{CompactRevision: compact})
@@ -215,18 +218,18 @@ func TestImportDigestShowsEveryDifference(t *testing.T) {
 	otherPassword := h.snapshot(t, etcdSnapshot{password: []byte("b")})
 	type variant struct {
 		key, value string
-		change     func(*stored.Import)
+		change     func(*offline.Import)
 	}
 	for _, shared := range []bool{false, true} {
 		run := func(v variant) (digest, dir string) {
-			i, dir := openImport(t, stored.RestoreConfig{File: file, Engine: stored.EnginePebble})
+			i, dir := openImport(t, offline.RestoreConfig{File: file, Engine: stored.EnginePebble})
 			e := put(cmp.Or(v.key, "a"), 11, 0)
 			e.Kv.Value = []byte(cmp.Or(v.value, "1"))
 			noError(t, i.Apply(11, []*mvccpb.Event{e}))
 			if v.change != nil {
 				v.change(i)
 			}
-			return finish(t, i, stored.FinishOptions{Shared: shared}).Digest, dir
+			return finish(t, i, offline.FinishOptions{Shared: shared}).Digest, dir
 		}
 		base, dir := run(variant{})
 		c := newImportedCluster(t)
@@ -241,8 +244,8 @@ func TestImportDigestShowsEveryDifference(t *testing.T) {
 		variants := map[string]variant{
 			"key":      {key: "b"},
 			"size":     {value: "22"},
-			"lease":    {change: func(i *stored.Import) { i.Grant(1, 5) }},
-			"password": {change: func(i *stored.Import) { noError(t, i.ReplaceAuth(otherPassword)) }},
+			"lease":    {change: func(i *offline.Import) { i.Grant(1, 5) }},
+			"password": {change: func(i *offline.Import) { noError(t, i.ReplaceAuth(otherPassword)) }},
 		}
 		if !shared {
 			variants = map[string]variant{"value": {value: "2"}, "lease": variants["lease"]}
@@ -264,12 +267,12 @@ func TestImportKeepsLeasesThatHaveKeys(t *testing.T) {
 	if got := i.Leases(); !slices.Equal(got, []int64{3, 9}) {
 		t.Errorf("granted leases: %v", got)
 	}
-	if info := finish(t, i, stored.FinishOptions{}); info.Leases != 4 {
+	if info := finish(t, i, offline.FinishOptions{}); info.Leases != 4 {
 		t.Errorf("finished with %+v", info)
 	}
 	c := newImportedCluster(t)
 	client := c.start("store", config(stored.EnginePebble, dir)).client
-	for id, want := range map[int64]int64{1: 101, 3: 103, 8: stored.FallbackTTL, 9: 30} {
+	for id, want := range map[int64]int64{1: 101, 3: 103, 8: etcdfile.FallbackTTL, 9: 30} {
 		var got etcdserverpb.LeaseTimeToLiveResponse
 		if c.read(client, storepb.ReadRequest_LEASE, &etcdserverpb.LeaseTimeToLiveRequest{ID: id}, &got); got.GrantedTTL != want {
 			t.Errorf("lease %d has TTL %d, want %d", id, got.GrantedTTL, want)
@@ -287,7 +290,7 @@ func TestImportRefusesBadInputAndContinues(t *testing.T) {
 		}
 	}
 	finishError := func(compact int64) error {
-		_, err := i.Finish(stored.FinishOptions{Shared: true, Compact: compact})
+		_, err := i.Finish(offline.FinishOptions{Shared: true, Compact: compact})
 		return err
 	}
 	refused("the next revision is 10", i.Apply(11, []*mvccpb.Event{put("a", 11, 0)}))
@@ -312,7 +315,7 @@ func TestUnfinishedImportNeverStarts(t *testing.T) {
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the directory still exists after Close: %v", err)
 	}
-	if _, err := i.Finish(stored.FinishOptions{}); err == nil {
+	if _, err := i.Finish(offline.FinishOptions{}); err == nil {
 		t.Error("Finish succeeded after Close")
 	}
 }
@@ -326,8 +329,8 @@ func TestCorruptPageLeavesNoStore(t *testing.T) {
 	clear(raw[page:][:os.Getpagesize()])
 	noError(t, os.WriteFile(file, raw[:len(raw)-sha256.Size], 0o600))
 	began := false
-	restore := stored.RestoreConfig{File: file, Unchecked: true, DataDir: dir, Engine: stored.EnginePebble, Epoch: 2}
-	err = stored.Restore(restore, discard, func(step string, _, _ int64) { began = began || step == "restoring" })
+	restore := offline.RestoreConfig{File: file, Unchecked: true, DataDir: dir, Engine: stored.EnginePebble, Epoch: 2}
+	_, err = offline.Restore(restore, discard, func(step string, _, _ int64) { began = began || step == "restoring" })
 	if !began || err == nil || !strings.Contains(err.Error(), "not an intact etcd snapshot") {
 		t.Errorf("the restore began: %t, and returned %v", began, err)
 	}
@@ -339,12 +342,13 @@ func TestCorruptPageLeavesNoStore(t *testing.T) {
 // Members that restore one snapshot with different releases must pass the comparison of their hashes.
 func TestRestoreKeepsTheHashOfTheFirstRelease(t *testing.T) {
 	file := randomHistory(10).snapshot(t, etcdSnapshot{revision: 10})
-	info, err := stored.InspectSnapshot(file, true, nil)
+	info, err := offline.InspectSnapshot(file, true, nil)
 	noError(t, err)
 	for bump, want := range map[int64]uint64{0: 0, 1000: binary.BigEndian.Uint64(info.Sum)} {
 		dir := t.TempDir()
-		restore := stored.RestoreConfig{File: file, Unchecked: true, DataDir: dir, Engine: stored.EnginePebble, Epoch: 2, Bump: bump}
-		noError(t, stored.Restore(restore, slog.New(slog.DiscardHandler), nil))
+		restore := offline.RestoreConfig{File: file, Unchecked: true, DataDir: dir, Engine: stored.EnginePebble, Epoch: 2, Bump: bump}
+		_, err := offline.Restore(restore, discard, nil)
+		noError(t, err)
 		c := newImportedCluster(t)
 		client := c.start("restored", config(stored.EnginePebble, dir)).client
 		c.revision(client)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/lib/inproc"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 func TestKillIsRememberedUntilTheStoreHasCaughtUp(t *testing.T) {
@@ -17,19 +18,19 @@ func TestKillIsRememberedUntilTheStoreHasCaughtUp(t *testing.T) {
 		closeUnrun(s)
 	}
 	runWithoutLog()
-	if stored.Killed(cfg.DataDir, discard) {
+	if offline.Killed(cfg.DataDir, discard) {
 		t.Error("a store that has stopped cleanly counts as killed")
 	}
 	must(t, os.WriteFile(filepath.Join(cfg.DataDir, cfg.Engine, "RUNNING"), nil, 0o600))
 	runWithoutLog()
-	if !stored.Killed(cfg.DataDir, discard) {
+	if !offline.Killed(cfg.DataDir, discard) {
 		t.Error("a start without the Raft log has made the store forget the kill")
 	}
 	r := c.start("restarted", cfg)
 	c.write(r.client)
 	c.revision(r.client)
 	r.stop()
-	if stored.Killed(cfg.DataDir, discard) {
+	if offline.Killed(cfg.DataDir, discard) {
 		t.Error("a store that has caught up and stopped cleanly still counts as killed")
 	}
 }

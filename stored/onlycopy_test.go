@@ -20,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/diskspace"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // segmentFiles returns the content of all segments below a data directory, by name.
@@ -99,7 +100,7 @@ func TestStaleManifestDestroysNothing(t *testing.T) {
 				return
 			}
 			c.log.Truncate(uint64(c.log.Last().Index))
-			if _, err := stored.Rebuild(cfg.DataDir, cfg.Engine, slog.New(slog.DiscardHandler), nil); (err != nil) != (k.reason == "salvage") {
+			if _, err := offline.Rebuild(cfg.DataDir, cfg.Engine, slog.New(slog.DiscardHandler), nil); (err != nil) != (k.reason == "salvage") {
 				t.Errorf("Rebuild returned %v", err)
 			}
 			r = c.start("store", cfg)

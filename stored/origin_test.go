@@ -11,11 +11,12 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/logid"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 func wantOrigin(t *testing.T, after, dir string, want logid.Origin) {
 	t.Helper()
-	store, err := stored.Position(dir, discard)
+	store, err := offline.Position(dir, discard)
 	noError(t, err)
 	got := logid.OriginFromProto(store.Origin)
 	if got != want {
@@ -27,7 +28,7 @@ func wantOrigin(t *testing.T, after, dir string, want logid.Origin) {
 func importedStore(t *testing.T) (stored.Config, logid.Origin) {
 	t.Helper()
 	i, dir := etcdHistory{}.open(t, etcdSnapshot{})
-	return config(stored.EnginePebble, dir), logid.Origin{Epoch: 2, Seed: finish(t, i, stored.FinishOptions{}).SeedID()}
+	return config(stored.EnginePebble, dir), logid.Origin{Epoch: 2, Seed: finish(t, i, offline.FinishOptions{}).SeedID()}
 }
 
 // The log of this test states no origin, like that of release 0.5.0.
@@ -49,10 +50,10 @@ func TestOriginStaysWithTheData(t *testing.T) {
 	wantOrigin(t, "a compaction", cfg.DataDir, origin)
 	wantOrigin(t, "a state transfer", to.DataDir, origin)
 
-	_, err := stored.Rebuild(cfg.DataDir, "", discard, nil)
+	_, err := offline.Rebuild(cfg.DataDir, "", discard, nil)
 	noError(t, err)
 	wantOrigin(t, "a rebuild", cfg.DataDir, origin)
-	_, err = stored.Convert(cfg.DataDir, "", stored.EngineBadger, discard, nil)
+	_, err = offline.Convert(cfg.DataDir, "", stored.EngineBadger, discard, nil)
 	noError(t, err)
 	wantOrigin(t, "a swap of the engine", cfg.DataDir, origin)
 }

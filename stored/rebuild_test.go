@@ -27,6 +27,7 @@ import (
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 var diskEngines = []string{stored.EngineBadger, stored.EnginePebble}
@@ -387,34 +388,34 @@ func TestVerifyAndRebuild(t *testing.T) {
 			t.Parallel()
 			c, cfg, witness := stoppedStore(t, kind)
 			dir := filepath.Join(cfg.DataDir, kind)
-			want, err := stored.Verify(cfg.DataDir, kind, log, nil)
+			want, err := offline.Verify(cfg.DataDir, kind, log, nil)
 			must(t, err)
 			for name, corrupt := range map[string]func(){
 				"corrupt tables": func() { damage(t, filepath.Join(dir, "index", "*.sst")) },
 				"corrupt BLOCKS": func() { damage(t, filepath.Join(dir, "BLOCKS")) },
 				"no index":       func() { must(t, os.RemoveAll(filepath.Join(dir, "index"))) },
 			} {
-				_, err := stored.Verify(cfg.DataDir, kind, log, nil) // Pebble turns its log into a table when it opens
+				_, err := offline.Verify(cfg.DataDir, kind, log, nil) // Pebble turns its log into a table when it opens
 				must(t, err)
 				corrupt()
-				if _, err := stored.Verify(cfg.DataDir, kind, log, nil); !errors.Is(err, rowstore.ErrIndex) || !strings.Contains(err.Error(), "quartet store rebuild") {
+				if _, err := offline.Verify(cfg.DataDir, kind, log, nil); !errors.Is(err, rowstore.ErrIndex) || !strings.Contains(err.Error(), "quartet store rebuild") {
 					t.Errorf("%s: Verify returns %v", name, err)
 				}
-				if got, err := stored.Rebuild(cfg.DataDir, kind, log, nil); err != nil || got != want {
+				if got, err := offline.Rebuild(cfg.DataDir, kind, log, nil); err != nil || got != want {
 					t.Fatalf("%s: Rebuild returns %+v, %v; want %+v", name, got, err, want)
 				}
 			}
 			r := c.start("store", cfg)
-			if _, err := stored.Rebuild(cfg.DataDir, kind, log, nil); err == nil {
+			if _, err := offline.Rebuild(cfg.DataDir, kind, log, nil); err == nil {
 				t.Error("Rebuild accepts a store that runs")
 			}
 			c.sameRows(witness.client, r.client)
 			r.stop()
 
 			damage(t, filepath.Join(dir, "segments", "*.seg"))
-			_, verified := stored.Verify(cfg.DataDir, kind, log, nil)
-			_, converted := stored.Convert(cfg.DataDir, kind, otherEngine(kind), log, nil)
-			_, rebuilt := stored.Rebuild(cfg.DataDir, kind, log, nil)
+			_, verified := offline.Verify(cfg.DataDir, kind, log, nil)
+			_, converted := offline.Convert(cfg.DataDir, kind, otherEngine(kind), log, nil)
+			_, rebuilt := offline.Rebuild(cfg.DataDir, kind, log, nil)
 			for tool, err := range map[string]error{"Verify": verified, "Convert": converted, "Rebuild": rebuilt} {
 				if !errors.Is(err, engine.ErrCorrupt) {
 					t.Errorf("with a corrupt segment, %s returns %v", tool, err)

@@ -8,12 +8,13 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // The member does not vote until it has the receipt, so the rebuild of an index must not delay it.
 func TestStoreReportsItsReceiptBeforeItIsOpen(t *testing.T) {
 	c, cfg, _ := stoppedStore(t, stored.EngineBadger)
-	at, err := stored.Position(cfg.DataDir, discard)
+	at, err := offline.Position(cfg.DataDir, discard)
 	must(t, err)
 	must(t, os.RemoveAll(filepath.Join(cfg.DataDir, cfg.Engine, "index")))
 	s, err := stored.New(cfg, stored.Deps{Dialer: c.fabric})

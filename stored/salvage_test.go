@@ -20,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/row"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // flipText corrupts the first occurrence of text in the first segment of the store in dir.
@@ -93,25 +94,25 @@ func TestSalvage(t *testing.T) {
 			}
 			before := segmentFiles(t, d.StorePath())
 			var list strings.Builder
-			o := stored.SalvageOptions{File: filepath.Join(t.TempDir(), "out.db"), List: &list}
-			got, err := stored.Salvage(d.DataDir, d.Engine, o, d.Log, nil)
+			o := offline.SalvageOptions{File: filepath.Join(t.TempDir(), "out.db"), List: &list}
+			got, err := offline.Salvage(d.DataDir, d.Engine, o, d.Log, nil)
 			if o.DisableAuth = k.flip == "PASSWORD"; o.DisableAuth {
 				if err == nil || !strings.Contains(err.Error(), "--disable-auth") {
 					t.Fatalf("without the user root, Salvage returned %v", err)
 				}
 				list.Reset()
-				got, err = stored.Salvage(d.DataDir, d.Engine, o, d.Log, nil)
+				got, err = offline.Salvage(d.DataDir, d.Engine, o, d.Log, nil)
 			}
 			must(t, err)
 			if list.String() != k.list || got.Keys != k.keys || got.AuthEnabled == o.DisableAuth || got.Incomplete != (k.remove != "") {
 				t.Errorf("Salvage returned %+v and listed:\n%s", got, &list)
 			}
 			sameSegments(t, d.StorePath(), before)
-			restored, err := stored.RestoreWithInfo(stored.RestoreConfig{File: o.File, DataDir: t.TempDir(), Engine: d.Engine, Epoch: 2}, d.Log, nil)
+			restored, err := offline.Restore(offline.RestoreConfig{File: o.File, DataDir: t.TempDir(), Engine: d.Engine, Epoch: 2}, d.Log, nil)
 			if err != nil || restored.Keys != k.keys || restored.Revision != got.Revision {
 				t.Errorf("the restore returned %+v, %v", restored, err)
 			}
-			if _, err := stored.Salvage(d.DataDir, d.Engine, o, d.Log, nil); err == nil {
+			if _, err := offline.Salvage(d.DataDir, d.Engine, o, d.Log, nil); err == nil {
 				t.Error("Salvage has replaced an existing file")
 			}
 		})

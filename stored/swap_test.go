@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // swapFixture is a stopped store on Pebble, whose data the log no longer has.
@@ -98,10 +99,10 @@ func TestSwapAtStart(t *testing.T) {
 	f.requireServes(f.dir, "", stored.EnginePebble)
 
 	log := slog.New(slog.DiscardHandler)
-	if info, err := stored.Verify(f.dir, "", log, nil); err != nil || info.Keys == 0 {
+	if info, err := offline.Verify(f.dir, "", log, nil); err != nil || info.Keys == 0 {
 		t.Errorf("Verify found %d keys and %v", info.Keys, err)
 	}
-	if _, err := stored.Verify(f.dir, stored.EngineBadger, log, nil); err == nil || !strings.Contains(err.Error(), "engine pebble") {
+	if _, err := offline.Verify(f.dir, stored.EngineBadger, log, nil); err == nil || !strings.Contains(err.Error(), "engine pebble") {
 		t.Errorf("Verify with the wrong engine returned %v", err)
 	}
 }

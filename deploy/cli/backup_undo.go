@@ -19,7 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/deploy/internal/undo"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 const remedyNoRevert = `check --into and --from, and that "quartet backup run" is running; ` +
@@ -192,7 +192,7 @@ func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3
 }
 
 // loadPoint restores the point into an unfinished store in dir, and prints the warnings. The caller closes the store.
-func (o *backupRestoreOptions) loadPoint(ctx context.Context, dir string, messages io.Writer) (store *stored.Import, result backup.Restored, err error) {
+func (o *backupRestoreOptions) loadPoint(ctx context.Context, dir string, messages io.Writer) (store *offline.Import, result backup.Restored, err error) {
 	plan, err := o.plan(ctx, messages)
 	if err != nil {
 		return nil, result, err

@@ -15,6 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // logCommand is about a member's log while the member is stopped.
@@ -91,9 +92,9 @@ WARNING: acknowledged writes that are in neither the intact log nor the store ar
 			if err != nil {
 				return err
 			}
-			store, err := stored.Position(storeDir, log)
+			store, err := offline.Position(storeDir, log)
 			if err == nil && store.After != nil {
-				_, err = stored.Verify(storeDir, engine, log, b.Report)
+				_, err = offline.Verify(storeDir, engine, log, b.Report)
 			}
 			if err != nil {
 				return fmt.Errorf("verify the member's store: %w", err)

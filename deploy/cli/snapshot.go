@@ -20,7 +20,7 @@ import (
 	"go.etcd.io/etcd/client/v3/snapshot"
 
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 func snapshotCommand() *cobra.Command {
@@ -155,7 +155,7 @@ func snapshotInspect() *cobra.Command {
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b := bar.New(cmd.ErrOrStderr())
-			info, err := stored.InspectSnapshot(args[0], unchecked, b.Report)
+			info, err := offline.InspectSnapshot(args[0], unchecked, b.Report)
 			b.Clear()
 			if err != nil {
 				return err

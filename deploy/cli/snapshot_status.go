@@ -12,7 +12,7 @@ import (
 
 	"go.etcd.io/etcd/etcdutl/v3/snapshot"
 
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 func snapshotStatus() *cobra.Command {
@@ -23,7 +23,7 @@ func snapshotStatus() *cobra.Command {
 		Long:  `Prints what "etcdutl snapshot status" prints. It also verifies the checksum, if the file has one.`,
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if _, err := stored.InspectSnapshot(args[0], true, nil); err != nil {
+			if _, err := offline.InspectSnapshot(args[0], true, nil); err != nil {
 				return err
 			}
 			status, err := snapshot.NewV3(zap.NewNop()).Status(args[0])

@@ -10,6 +10,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // storeCommand groups the tools for the data directory of a stopped store.
@@ -25,7 +26,7 @@ func storeVerify() *cobra.Command {
 		Use:   "verify",
 		Short: "Verify the segments, the index and every row of a store",
 		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "intact", stored.Verify) },
+		RunE:  func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "intact", offline.Verify) },
 	}
 	f.add(cmd, "engine")
 	return cmd
@@ -39,7 +40,7 @@ func storeRebuild() *cobra.Command {
 		Long: `Replaces the index of a stopped store with a new index, and then verifies the store. No data is lost,
 because the index is derived from the segments. A running store rebuilds a corrupt index automatically.`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "rebuilt", stored.Rebuild) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd, "rebuilt", offline.Rebuild) },
 	}
 	f.add(cmd, "engine")
 	return cmd
@@ -48,8 +49,8 @@ because the index is derived from the segments. A running store rebuilds a corru
 func storeConvert() *cobra.Command {
 	var f storeFlags
 	var to string
-	convert := func(dir, from string, log *slog.Logger, report progress.Func) (stored.StoreInfo, error) {
-		return stored.Convert(dir, from, to, log, report)
+	convert := func(dir, from string, log *slog.Logger, report progress.Func) (offline.StoreInfo, error) {
+		return offline.Convert(dir, from, to, log, report)
 	}
 	cmd := &cobra.Command{
 		Use:   "convert",
@@ -82,7 +83,7 @@ With separate daemons, set --log-dir.`,
 				}
 			}
 			b := bar.New(cmd.ErrOrStderr())
-			info, err := stored.SaveSnapshot(f.dir, f.engine, args[0], daemon.NewLog("warn"), b.Report)
+			info, err := offline.SaveSnapshot(f.dir, f.engine, args[0], daemon.NewLog("warn"), b.Report)
 			b.Clear()
 			if err == nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s: %d keys at revision %d, index %d\n", args[0], info.Keys, info.Revision, info.Index)
@@ -105,8 +106,8 @@ func (f *storeFlags) add(cmd *cobra.Command, engineFlag string) {
 	cmd.Flags().StringVar(&f.engine, engineFlag, "", "current storage engine of the store; empty detects it")
 }
 
-// storeTool is the signature of stored.Verify and similar functions.
-type storeTool func(dir, engine string, log *slog.Logger, report progress.Func) (stored.StoreInfo, error)
+// storeTool is the signature of offline.Verify and similar functions.
+type storeTool func(dir, engine string, log *slog.Logger, report progress.Func) (offline.StoreInfo, error)
 
 // run runs tool with a progress bar. On success it prints result and a summary of the store.
 func (f *storeFlags) run(cmd *cobra.Command, result string, tool storeTool) error {

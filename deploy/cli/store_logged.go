@@ -12,7 +12,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/engine"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // addLogDir adds --log-dir to a command that copies a store.
@@ -36,16 +37,16 @@ func (f *storeFlags) checkNothingLogged() error {
 	const remedy = "No snapshot was saved. To include the latest writes, start the member, let it catch up, and stop it cleanly; " +
 		"without a quorum, first run quartet member recover or quartet log repair. To save the store without these writes, add --accept-loss"
 	log := daemon.NewLog("warn")
-	store, err := stored.Position(f.dir, log)
+	store, err := offline.Position(f.dir, log)
 	switch {
-	case errors.Is(err, stored.ErrCorrupt), err == nil && store.After == nil:
+	case errors.Is(err, engine.ErrCorrupt), err == nil && store.After == nil:
 		return nil // the copy fails with its own explanation
 	case err != nil:
 		return err
 	}
 	// A gateway revokes its lease when it stops, so a clean stop can leave that request in the log. A lease that
 	// stays in the snapshot expires after the restore.
-	killed := stored.Killed(f.dir, log)
+	killed := offline.Killed(f.dir, log)
 	var ignored []logpb.Command_Kind
 	if !killed {
 		ignored = []logpb.Command_Kind{logpb.Command_LEASE_REVOKE, logpb.Command_LEASE_EXPIRE, logpb.Command_LEASE_EXPIRE_V2}

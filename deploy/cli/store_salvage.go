@@ -14,12 +14,12 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/lib/commands"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 func storeSalvage() *cobra.Command {
 	var f storeFlags
-	var o stored.SalvageOptions
+	var o offline.SalvageOptions
 	cmd := &cobra.Command{
 		Use:   "salvage FILE",
 		Short: "Save the readable data of a corrupt store as a snapshot, and list the lost keys",
@@ -35,7 +35,7 @@ daemons, set --log-dir to list these requests.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b := bar.New(cmd.ErrOrStderr())
 			o.File, o.List = args[0], clearingWriter{cmd.OutOrStdout(), b.Clear}
-			result, err := stored.Salvage(f.dir, f.engine, o, daemon.NewLog("warn"), b.Report)
+			result, err := offline.Salvage(f.dir, f.engine, o, daemon.NewLog("warn"), b.Report)
 			b.Clear()
 			if err == nil {
 				f.listLogged(cmd.OutOrStdout(), result.Index)
@@ -61,7 +61,7 @@ func (w clearingWriter) Write(p []byte) (int, error) {
 	return w.out.Write(p)
 }
 
-func printSalvaged(out io.Writer, s stored.Salvaged, file string) {
+func printSalvaged(out io.Writer, s offline.Salvaged, file string) {
 	fmt.Fprintf(out, "Snapshot saved at %s: %d keys at revision %d; %d lost, %d uncertain\n", file, s.Keys, s.Revision, s.Lost, s.Uncertain)
 	if s.Incomplete {
 		fmt.Fprintln(out, "WARNING: some records could not be identified, so the snapshot may lack changes that are not listed.")

@@ -12,7 +12,8 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/lib/durable"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/engine"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // forcedMarker is the file that shows that the previous start had --force-new-cluster and --self-heal.
@@ -60,8 +61,8 @@ func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consens
 		log.Warn("the member's store is not checked; if it is empty, corrupt or being copied, the new cluster may serve nothing")
 		return consensusd.ForceNewCluster(consensusDir, log)
 	}
-	switch store, err := stored.Position(storeDir, log); {
-	case errors.Is(err, stored.ErrCorrupt):
+	switch store, err := offline.Position(storeDir, log); {
+	case errors.Is(err, engine.ErrCorrupt):
 		return r, fmt.Errorf("%w: %w", consensusd.ErrIncomplete, err)
 	case err != nil: // the store may be ahead of the log, and the new cluster would discard its writes
 		return r, fmt.Errorf("read the member's store, which must be stopped: %w", err)

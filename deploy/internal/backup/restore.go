@@ -19,7 +19,7 @@ const (
 	timeUncertaintyMax = 5 * time.Second
 )
 
-// Importer is a store that a restore fills. *stored.Import implements it.
+// Importer is a store that a restore fills. *offline.Import implements it.
 type Importer interface {
 	Revision() int64
 	Apply(revision int64, events []*mvccpb.Event) error

@@ -27,7 +27,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 
 	"github.com/quartet-kv/quartet/services/lib/progress"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // v2Field is the field that only requests of the v2 API have. etcd 3.4 publishes member names with them.
@@ -41,7 +41,7 @@ func (d *Dir) Database(scratch string, report progress.Func) (path string, err e
 		return d.db.path, err
 	}
 	// A corrupt page would panic in one of etcd's goroutines.
-	if _, err := stored.InspectSnapshot(d.db.path, true, report); err != nil {
+	if _, err := offline.InspectSnapshot(d.db.path, true, report); err != nil {
 		return "", err
 	}
 	path = filepath.Join(scratch, "db")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/lib/progress"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // startExtension is the longest time without a progress report that systemd is asked to allow.
@@ -21,8 +21,8 @@ func (im *importer) convert() error {
 	if err != nil {
 		return err
 	}
-	restore := stored.RestoreConfig{File: path, Unchecked: true, DataDir: im.work.Path(install.StoreDir), Engine: im.Engine, Epoch: epoch}
-	info, err := stored.RestoreWithInfo(restore, im.log, report)
+	restore := offline.RestoreConfig{File: path, Unchecked: true, DataDir: im.work.Path(install.StoreDir), Engine: im.Engine, Epoch: epoch}
+	info, err := offline.Restore(restore, im.log, report)
 	if err != nil {
 		return fmt.Errorf("convert etcd's database: %w", err)
 	}

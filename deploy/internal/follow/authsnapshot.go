@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 const (
@@ -29,7 +29,7 @@ func (s *Source) AuthSnapshot(ctx context.Context, temp string) (file []byte, er
 			return nil
 		}
 		if err == nil {
-			file, err = stored.AuthSnapshot(response.State)
+			file, err = offline.AuthSnapshot(response.State)
 		}
 		return err
 	})
@@ -44,7 +44,7 @@ func (s *Source) AuthSnapshot(ctx context.Context, temp string) (file []byte, er
 		return nil, err
 	}
 	defer os.Remove(temp)
-	return stored.ExtractAuth(temp)
+	return offline.ExtractAuth(temp)
 }
 
 // PasswordVersion is AuthVersion with a further source for etcd 3.4, which reveals a changed password only in a metric.

@@ -20,7 +20,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/lib/durable"
 	"github.com/quartet-kv/quartet/services/lib/progress"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // Snapshot saves a snapshot at path and verifies it. The endpoint "" selects any healthy endpoint.
@@ -73,7 +73,7 @@ func (m *member) snapshot(ctx context.Context, path string, report progress.Func
 	if err := errors.Join(file.Sync(), file.Close()); err != nil {
 		return Position{}, localError{err}
 	}
-	info, err := stored.InspectSnapshot(path, false, report)
+	info, err := offline.InspectSnapshot(path, false, report)
 	if err != nil {
 		return Position{}, err
 	}

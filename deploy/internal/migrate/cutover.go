@@ -13,7 +13,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 var (
@@ -43,7 +43,7 @@ func (m *migration) cutOver(ctx context.Context, alarm freezeAlarm) (Result, err
 	if authErr != nil {
 		return Result{}, authErr
 	}
-	info, err := m.store.Finish(stored.FinishOptions{Shared: true, Compact: state.compactRevision})
+	info, err := m.store.Finish(offline.FinishOptions{Shared: true, Compact: state.compactRevision})
 	if err != nil {
 		return Result{}, err
 	}
@@ -108,7 +108,7 @@ func (m *migration) copyLeases(ctx context.Context, ids []int64) error {
 }
 
 // clusterID derives the new cluster's ID from the ID of its membership and from its data.
-func clusterID(membershipID uint64, info stored.ImportInfo) uint64 {
+func clusterID(membershipID uint64, info offline.ImportInfo) uint64 {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%x %d %s", membershipID, info.Revision, info.Digest))
 	return max(binary.BigEndian.Uint64(sum[:]), 1)
 }

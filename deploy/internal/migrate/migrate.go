@@ -15,7 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/lib/progress"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 const (
@@ -53,7 +53,7 @@ type Config struct {
 
 // Result describes a finished data directory. It is the same for all members of one cut-over.
 type Result struct {
-	stored.ImportInfo
+	offline.ImportInfo
 	ClusterID uint64
 }
 
@@ -92,7 +92,7 @@ type migration struct {
 	Config
 	source *source
 	dir    *install.Work
-	store  *stored.Import
+	store  *offline.Import
 
 	// batches is closed when the stream has ended, and streamErr is then set.
 	batches   chan follow.Batch
@@ -155,8 +155,8 @@ func (m *migration) load(ctx context.Context) (position follow.Position, err err
 	}
 	position = m.authFrom.position
 	m.Log.Info("importing a snapshot", "revision", position.Revision)
-	c := stored.RestoreConfig{File: m.dir.Path(snapshotEntry), DataDir: m.dir.Path(install.StoreDir), Engine: m.Engine, Epoch: m.Seed.Epoch}
-	if m.store, err = stored.OpenImport(c, m.Log, m.Progress); err != nil {
+	c := offline.RestoreConfig{File: m.dir.Path(snapshotEntry), DataDir: m.dir.Path(install.StoreDir), Engine: m.Engine, Epoch: m.Seed.Epoch}
+	if m.store, err = offline.OpenImport(c, m.Log, m.Progress); err != nil {
 		return position, err
 	}
 	if err := os.Remove(c.File); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // baseName is the temporary file that holds a downloaded snapshot.
@@ -58,17 +58,17 @@ func (o *Backup) ToSnapshot(ctx context.Context, plan *backup.Plan, file string)
 	result, _, err := o.writeStore(ctx, plan, store, temp)
 	if err == nil {
 		o.recordBump(ctx, plan, &result)
-		_, err = stored.SaveSnapshot(store, "", file, daemon.NewLog("warn"), o.Progress)
+		_, err = offline.SaveSnapshot(store, "", file, daemon.NewLog("warn"), o.Progress)
 	}
 	return result, err
 }
 
 // Load restores the keys into an unfinished store in dir, and downloads the base into tempDir. The caller closes
 // the store.
-func (o Options) Load(ctx context.Context, plan *backup.Plan, dir, tempDir string) (store *stored.Import, result backup.Restored, err error) {
+func (o Options) Load(ctx context.Context, plan *backup.Plan, dir, tempDir string) (store *offline.Import, result backup.Restored, err error) {
 	o.Store.DataDir, o.Store.File = dir, filepath.Join(tempDir, baseName)
 	result, err = plan.Restore(ctx, o.Store.File, func() (_ backup.Importer, err error) {
-		store, err = stored.OpenImport(o.Store, daemon.NewLog("warn"), o.Progress)
+		store, err = offline.OpenImport(o.Store, daemon.NewLog("warn"), o.Progress)
 		return store, err
 	}, o.Progress)
 	if err = cmp.Or(err, context.Cause(ctx)); err != nil && store != nil {
@@ -79,7 +79,7 @@ func (o Options) Load(ctx context.Context, plan *backup.Plan, dir, tempDir strin
 
 // writeMembers fills the work directories from the same base and revision.
 func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*install.Work) (first backup.Restored, err error) {
-	err = o.write(work, func(w *install.Work) (stored.ImportInfo, error) {
+	err = o.write(work, func(w *install.Work) (offline.ImportInfo, error) {
 		result, info, err := o.writeStore(ctx, plan, w.Path(install.StoreDir), cmp.Or(o.TempDir, w.Path("")))
 		if w == work[0] {
 			first = result
@@ -97,7 +97,7 @@ func (o *Backup) writeMembers(ctx context.Context, plan *backup.Plan, work ...*i
 }
 
 // writeStore makes a finished store in dir, or a temporary one if dir is "". It fails if the user has to choose the chain.
-func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string) (result backup.Restored, info stored.ImportInfo, err error) {
+func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir string) (result backup.Restored, info offline.ImportInfo, err error) {
 	temp, err := os.MkdirTemp(tempDir, "quartet-restore-")
 	if err != nil {
 		return result, info, err
@@ -116,6 +116,6 @@ func (o *Backup) writeStore(ctx context.Context, plan *backup.Plan, dir, tempDir
 	}
 	o.settleBump(ctx, plan, &result)
 	store.SetBump(o.Store.Bump)
-	info, err = store.Finish(stored.FinishOptions{})
+	info, err = store.Finish(offline.FinishOptions{})
 	return result, info, errors.Join(err, store.Close())
 }

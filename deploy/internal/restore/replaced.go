@@ -7,7 +7,7 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // replacedRevision returns the highest revision that the stores among the targets have served, or 0 if no store is
@@ -23,7 +23,7 @@ func (o Options) replacedRevision(targets []install.Target) (highest int64) {
 		if t.Part != install.StoreDir {
 			continue
 		}
-		revision, err := stored.Revision(t.Dir, slog.New(slog.DiscardHandler))
+		revision, err := offline.Revision(t.Dir, slog.New(slog.DiscardHandler))
 		if err == nil { // a corrupt store is a common reason for a restore
 			highest = max(highest, revision)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored"
+	"github.com/quartet-kv/quartet/stored/offline"
 )
 
 // epoch is the epoch of every restored cluster.
@@ -24,7 +25,7 @@ const epoch = 2
 // Options describe a restore.
 type Options struct {
 	// Store needs no DataDir.
-	Store stored.RestoreConfig
+	Store offline.RestoreConfig
 	// Seed is the membership. If it is nil, the first start creates the log.
 	Seed     *consensusd.Seed
 	Progress progress.Func
@@ -36,7 +37,7 @@ type Options struct {
 
 // DefaultOptions returns the defaults of all restores.
 func DefaultOptions() Options {
-	return Options{Store: stored.RestoreConfig{Engine: stored.EngineBadger, Epoch: epoch, Bump: backup.BumpStep}}
+	return Options{Store: offline.RestoreConfig{Engine: stored.EngineBadger, Epoch: epoch, Bump: backup.BumpStep}}
 }
 
 // Revisions describes a restored snapshot.
@@ -59,7 +60,7 @@ func (o Options) Snapshot(ctx context.Context, input io.Reader, targets []instal
 			}
 		}
 		if r.Replaced > 0 && !o.BumpGiven {
-			info, err := stored.InspectSnapshot(o.Store.File, o.Store.Unchecked, o.Progress)
+			info, err := offline.InspectSnapshot(o.Store.File, o.Store.Unchecked, o.Progress)
 			if err != nil {
 				return err
 			}
@@ -69,9 +70,9 @@ func (o Options) Snapshot(ctx context.Context, input io.Reader, targets []instal
 			}
 		}
 		r.Bump = o.Store.Bump
-		return o.write(work, func(w *install.Work) (stored.ImportInfo, error) {
+		return o.write(work, func(w *install.Work) (offline.ImportInfo, error) {
 			o.Store.DataDir = w.Path(install.StoreDir)
-			info, err := stored.RestoreWithInfo(o.Store, daemon.NewLog("warn"), o.Progress)
+			info, err := offline.Restore(o.Store, daemon.NewLog("warn"), o.Progress)
 			r.Restored = info.Revision
 			return info, err
 		})
@@ -90,8 +91,8 @@ func spool(path string, input io.Reader) error {
 }
 
 // write stages the stores and the logs. A log needs the seed ID of a store, so the first work directory must be a store's.
-func (o Options) write(work []*install.Work, writeStore func(*install.Work) (stored.ImportInfo, error)) (err error) {
-	var info stored.ImportInfo
+func (o Options) write(work []*install.Work, writeStore func(*install.Work) (offline.ImportInfo, error)) (err error) {
+	var info offline.ImportInfo
 	for _, w := range work {
 		if w.Installs(install.StoreDir) {
 			info, err = writeStore(w)

@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
-	"github.com/quartet-kv/quartet/stored"
 )
 
 const (
@@ -19,6 +18,7 @@ const (
 	// historyDepth is the number of earlier revisions that are compared after an unbumped restore.
 	historyDepth = 20
 	gatewayTTL   = 15 // seconds
+	fallbackTTL  = 60 // seconds; a restored lease gets it if its TTL is unknown
 )
 
 func clientConfig(c *harness.Cluster, user, password string) clientv3.Config {
@@ -104,7 +104,7 @@ func (f *fixture) compareLeases(client *clientv3.Client, versions []version) {
 		}
 		slices.Sort(gotKeys)
 		want := f.model.leases[id]
-		if !slices.Equal(gotKeys, wantKeys) || got.GrantedTTL != want.ttl && (want.observable || got.GrantedTTL != stored.FallbackTTL) {
+		if !slices.Equal(gotKeys, wantKeys) || got.GrantedTTL != want.ttl && (want.observable || got.GrantedTTL != fallbackTTL) {
 			f.t.Fatalf("lease %x has TTL %d and keys %q, want %+v and %q", id, got.GrantedTTL, gotKeys, *want, wantKeys)
 		}
 	}

@@ -51,7 +51,7 @@ func isLibrary(path string) bool {
 }
 
 // storedLayers lists the folders of stored and stored/internal by layer, from the bottom up. All other packages of
-// stored belong to the top layer, serving.
+// stored belong to the layer above these, serving. Only offline is higher, so that the daemon cannot import the tools.
 var storedLayers = [][]string{
 	{"engine", "checked", "diskspace", "extsort"},                  // files
 	{"rowstore", "segment", "row", "scrub"},                        // rows
@@ -61,6 +61,9 @@ var storedLayers = [][]string{
 // storedLayer returns the layer of a file or a package of stored.
 func storedLayer(path string) int {
 	folder, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(path, "stored/"), "internal/"), "/")
+	if folder == "offline" {
+		return len(storedLayers) + 1
+	}
 	for i, layer := range storedLayers {
 		if slices.Contains(layer, folder) {
 			return i

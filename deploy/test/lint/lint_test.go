@@ -13,6 +13,7 @@ func TestEachRuleCatchesItsViolation(t *testing.T) {
 	for name, c := range map[string]struct{ path, source, want string }{
 		"edge":    {"leased/a.go", "// Package a is one.\npackage a\nimport _ \"github.com/quartet-kv/quartet/stored\"\n", "may not import stored"},
 		"layer":   {"stored/internal/engine/a/a.go", "package a\nimport _ \"github.com/quartet-kv/quartet/stored/internal/row\"\n", "higher layer"},
+		"tools":   {"stored/a.go", "package a\nimport _ \"github.com/quartet-kv/quartet/stored/offline\"\n", "higher layer"},
 		"library": {"services/lib/a/a.go", "package a\nimport _ \"github.com/quartet-kv/quartet/services/session\"\n", "a library may not import"},
 		"comment": {"stored/a.go", "package a\n", "no package comment"},
 		"length":  {"stored/a.go", "// Package a is one.\npackage a\n" + strings.Repeat("\n", 801), "split the file"},

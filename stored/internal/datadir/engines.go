@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/quartet-kv/quartet/services/lib/filesys"
@@ -65,6 +66,14 @@ func DurableEngines() []string {
 	names := slices.AppendSeq([]string{EngineBadger, EnginePebble}, maps.Keys(registered.drivers))
 	slices.Sort(names)
 	return names
+}
+
+// CheckDurableEngine returns an error unless name is empty or one of DurableEngines.
+func CheckDurableEngine(name string) error {
+	if names := DurableEngines(); name != "" && !slices.Contains(names, name) {
+		return fmt.Errorf("--engine=%s: use %s", name, strings.Join(names, " or "))
+	}
+	return nil
 }
 
 func (d *Dir) builtIn(name string) (engine.Driver, bool) {

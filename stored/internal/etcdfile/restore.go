@@ -199,8 +199,8 @@ func (r *Restorer) write(key, value []byte) error {
 // Revision returns the latest revision.
 func (r *Restorer) Revision() int64 { return r.revision }
 
-// Apply adds the next revision. Invalid events change nothing. A failed write makes the Restorer
-// unusable.
+// Apply adds all events of the next revision, and does not keep them. If a key has several events, the store keeps the
+// last one. Invalid events change nothing. A failed write makes the Restorer unusable.
 func (r *Restorer) Apply(revision int64, events []*mvccpb.Event) error {
 	if r.err != nil {
 		return r.err

@@ -32,7 +32,9 @@ type FinishOptions struct {
 // Result describes a finished store.
 type Result struct {
 	Revision, Keys, Leases int64
-	// Digest starts with the store's chained hash.
+	// Digest is equal for stores that can form one cluster, and starts with the store's chained hash. It covers the
+	// revision, the compact revision, the leases, the users and roles, and each key with its mod revision and size.
+	// Without Shared, it also covers the snapshot and all events.
 	Digest string
 }
 

@@ -98,7 +98,8 @@ func parseRow(key, value []byte) (*mvccpb.KeyValue, error) {
 	return &mvccpb.KeyValue{Key: item.Key, Value: item.Value, CreateRevision: item.Create, ModRevision: item.Mod, Version: item.Version, Lease: item.Lease}, nil
 }
 
-// Prepare counts the keys and attaches them to their leases. Later calls do nothing.
+// Prepare counts the keys and attaches them to their leases. This is the part of Finish that grows with the number
+// of keys. Apply is slower afterwards, because it reads the previous version of each key. Later calls do nothing.
 func (r *Restorer) Prepare() error {
 	if r.err == nil && !r.live.prepared {
 		r.err = r.prepare()
@@ -148,7 +149,8 @@ func (r *Restorer) Get(key []byte) (*mvccpb.KeyValue, error) {
 	return parseRow(key, value)
 }
 
-// Each calls f with the current version of every key, in key order, until f returns an error.
+// Each calls f with the current version of every key, in key order, until f returns an error. f may keep its argument,
+// but must not change it.
 func (r *Restorer) Each(f func(*mvccpb.KeyValue) error) error {
 	if r.err != nil {
 		return r.err

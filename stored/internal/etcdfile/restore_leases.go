@@ -23,14 +23,16 @@ type leases struct {
 	revoked, revokedEarlier map[int64]int64
 }
 
-// Grant adds a lease, or restarts it with a new TTL. A TTL below 1 means that the TTL is unknown.
+// Grant adds a lease, or restarts it with a new TTL in seconds. A TTL below 1 is unknown: a granted lease keeps its TTL,
+// and a new lease gets FallbackTTL.
 func (r *Restorer) Grant(id, ttl int64) {
 	if id != 0 {
 		r.leases.granted[id] = row.Lease{TTL: cmp.Or(max(ttl, 0), r.leases.granted[id].TTL, FallbackTTL)}
 	}
 }
 
-// Revoke removes a lease. It does not delete the lease's keys.
+// Revoke removes a lease, but not its keys. Finish grants every lease that still has keys, so that those keys expire.
+// With FinishOptions.Shared it grants no lease, and such keys do not expire.
 func (r *Restorer) Revoke(id int64) {
 	l := &r.leases
 	lease, ok := l.granted[id]

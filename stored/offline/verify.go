@@ -3,6 +3,7 @@ package offline
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 
 	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
@@ -10,9 +11,12 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
+// StoreInfo describes the store that a tool has read.
+type StoreInfo struct{ datadir.Info }
+
 // Verify checks every file and every row of a store.
-func Verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
-	release, err := d.Lock()
+func Verify(dataDir, engineName string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	d, release, err := lockDir(dataDir, engineName, log)
 	if err != nil {
 		return info, err
 	}
@@ -22,8 +26,8 @@ func Verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error)
 
 // Rebuild replaces the index with one that it builds from the segments, and then verifies the store.
 // It keeps an index that is the evidence of a stale manifest.
-func Rebuild(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
-	release, err := d.Lock()
+func Rebuild(dataDir, engineName string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	d, release, err := lockDir(dataDir, engineName, log)
 	if err != nil {
 		return info, err
 	}
@@ -43,7 +47,7 @@ func Rebuild(d *datadir.Dir, report progress.Func) (info datadir.Info, err error
 	return verify(d, report)
 }
 
-func verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error) {
+func verify(d *datadir.Dir, report progress.Func) (info StoreInfo, err error) {
 	if err := d.Find(); err != nil {
 		return info, err
 	}
@@ -65,7 +69,8 @@ func verify(d *datadir.Dir, report progress.Func) (info datadir.Info, err error)
 			return info, err
 		}
 	}
-	return datadir.Inspect(store, "verifying the store", reporting(report))
+	info.Info, err = datadir.Inspect(store, "verifying the store", reporting(report))
+	return info, err
 }
 
 func reporting(report progress.Func) datadir.ProceedFunc {

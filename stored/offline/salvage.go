@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 
@@ -13,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/auth"
 	"github.com/quartet-kv/quartet/services/lib/durable"
 	"github.com/quartet-kv/quartet/services/lib/progress"
-	"github.com/quartet-kv/quartet/stored/internal/datadir"
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 	"github.com/quartet-kv/quartet/stored/internal/etcdfile"
 	"github.com/quartet-kv/quartet/stored/internal/mvcc"
@@ -47,9 +47,10 @@ type Salvaged struct {
 	AuthEnabled bool
 }
 
-// Salvage writes the readable data of a corrupt store to a snapshot. It changes no file of the store.
-func Salvage(d *datadir.Dir, o SalvageOptions, report progress.Func) (result Salvaged, err error) {
-	release, err := d.Lock()
+// Salvage writes the readable data of a corrupt store to a snapshot, and lists what is lost. The store may be fenced.
+// Salvage changes none of its files.
+func Salvage(dataDir, engineName string, o SalvageOptions, log *slog.Logger, report progress.Func) (result Salvaged, err error) {
+	d, release, err := lockDir(dataDir, engineName, log)
 	if err != nil {
 		return result, err
 	}

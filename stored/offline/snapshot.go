@@ -2,6 +2,7 @@ package offline
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 
 	"github.com/quartet-kv/quartet/services/lib/durable"
@@ -11,10 +12,11 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/rowstore"
 )
 
-// SaveSnapshot writes the state at the store's last checkpoint to path, in etcd's snapshot format.
-// It rebuilds a corrupt index, which any read can reveal.
-func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datadir.Info, err error) {
-	release, err := d.Lock()
+// SaveSnapshot writes the state at the store's last checkpoint to path, in etcd's snapshot format, and replaces any
+// file there. After a kill, the Raft log can have later writes; see Killed. SaveSnapshot rebuilds a corrupt index, which
+// any read can reveal.
+func SaveSnapshot(dataDir, engineName, path string, log *slog.Logger, report progress.Func) (info StoreInfo, err error) {
+	d, release, err := lockDir(dataDir, engineName, log)
 	if err != nil {
 		return info, err
 	}
@@ -36,13 +38,13 @@ func SaveSnapshot(d *datadir.Dir, path string, report progress.Func) (info datad
 		err = durable.Rename(part, path)
 	}
 	if err != nil {
-		return datadir.Info{}, errors.Join(err, os.RemoveAll(part))
+		return StoreInfo{}, errors.Join(err, os.RemoveAll(part))
 	}
 	return info, nil
 }
 
 // writeSnapshot opens the store, replaces the file at path with its snapshot, and closes the store.
-func writeSnapshot(d *datadir.Dir, path string, report progress.Func) (info datadir.Info, err error) {
+func writeSnapshot(d *datadir.Dir, path string, report progress.Func) (info StoreInfo, err error) {
 	e, err := d.OpenAnyFormat(reporting(report))
 	if err != nil {
 		return info, err
@@ -56,5 +58,5 @@ func writeSnapshot(d *datadir.Dir, path string, report progress.Func) (info data
 		return info, err
 	}
 	report.Report("writing the snapshot", 0, 0)
-	return datadir.InfoOf(&view), etcdfile.Write(path, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta})
+	return StoreInfo{datadir.InfoOf(&view)}, etcdfile.Write(path, etcdfile.Source{Rows: e, At: view.Stamp, Floor: floor, Meta: view.Meta})
 }
