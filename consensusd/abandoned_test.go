@@ -91,7 +91,7 @@ func TestAbandonedLogEndsAMemberWithoutSelfHeal(t *testing.T) {
 
 	// The operator can still choose the abandoned entries.
 	c.stopAll()
-	_, err := consensusd.ForceNewCluster(m.cfg.DataDir, discard)
+	_, err := consensusd.ForceNewCluster(m.cfg.DataDir, nil, discard)
 	m.must(err)
 	m.start()
 	propose(t, c.leader(), "d")
@@ -127,15 +127,15 @@ func TestForcedRecoveryNeedsCompleteData(t *testing.T) {
 	propose(t, m, slices.Repeat([]string{"a"}, 200)...)
 	c.eventually("the log is truncated", func() bool { return m.status().First > 1 })
 	m.halt()
-	if _, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{}, discard); !errors.Is(err, consensusd.ErrIncomplete) {
+	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, &consensuspb.DeliverStart{}, discard); !errors.Is(err, consensusd.ErrIncomplete) {
 		t.Errorf("with an empty store, the recovery returned %v", err)
 	}
 	ahead := m.store.position()
 	ahead.Index += 5
-	if _, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto(), History: 2}, discard); err == nil {
+	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto(), History: 2}, discard); err == nil {
 		t.Error("the recovery continues from a store of another history")
 	}
-	if r, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto()}, discard); err != nil || r.Last != uint64(ahead.Index) || r.Epoch != 2 {
+	if r, err := consensusd.ForceNewCluster(m.cfg.DataDir, &consensuspb.DeliverStart{After: ahead.Proto()}, discard); err != nil || r.Last != uint64(ahead.Index) || r.Epoch != 2 {
 		t.Errorf("with a store at %v, the recovery returned %+v, %v", ahead, r, err)
 	}
 }
@@ -149,7 +149,7 @@ func TestForcedRecoveryRefusesALogThatHasLostEntries(t *testing.T) {
 	if err := marker.MarkLost(); !errors.Is(err, errs.ErrLogLost) {
 		t.Fatal(err)
 	}
-	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, discard); !errors.Is(err, errs.ErrLogLost) || !strings.Contains(err.Error(), "quartet log repair") {
+	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, nil, discard); !errors.Is(err, errs.ErrLogLost) || !strings.Contains(err.Error(), "quartet log repair") {
 		t.Errorf("the recovery returned %v, although the member cannot start with this log", err)
 	}
 }

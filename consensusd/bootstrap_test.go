@@ -11,7 +11,6 @@ import (
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/errs"
-	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // wipe empties the directory of a member that is down, but for the files that keep
@@ -89,11 +88,11 @@ func TestLostLogGoesOnFromTheStore(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.clear()
-		if r, err := consensusd.RepairLog(m.cfg.DataDir, logid.ID{}, discard, nil); err == nil {
+		if r, err := consensusd.RepairLog(m.cfg.DataDir, nil, discard, nil); err == nil {
 			t.Fatalf("repaired without a store: %+v", r)
 		}
 		at := m.store.position()
-		if r, err := consensusd.RepairLog(m.cfg.DataDir, at, discard, nil); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
+		if r, err := consensusd.RepairLog(m.cfg.DataDir, &consensuspb.DeliverStart{After: at.Proto()}, discard, nil); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
 			t.Fatalf("%+v, %v; the store is at %v", r, err, at)
 		}
 		m.start()
@@ -187,7 +186,7 @@ func TestAdviceOnMissingSegmentsWorks(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.clear()
-	if _, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil); err != nil {
+	if _, err := consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil); err != nil {
 		t.Fatal(err)
 	}
 	m.start()

@@ -16,7 +16,7 @@ func TestProposalsOfAnotherEpochAreRefused(t *testing.T) {
 	m := c.leader()
 	propose(t, m, "a")
 	m.halt()
-	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, discard); err != nil {
+	if _, err := consensusd.ForceNewCluster(m.cfg.DataDir, nil, discard); err != nil {
 		t.Fatal(err)
 	}
 	m.start()

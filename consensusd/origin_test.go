@@ -60,11 +60,11 @@ func TestLogThatBeganEmptyRefusesRestoredStores(t *testing.T) {
 	// The forced recovery gives the log the epoch of a restored store.
 	for range 2 {
 		m.halt()
-		_, err = consensusd.ForceNewClusterWithStore(m.cfg.DataDir, restoredStore(5), discard)
+		_, err = consensusd.ForceNewCluster(m.cfg.DataDir, restoredStore(5), discard)
 		if err == nil {
 			t.Fatal("a forced recovery has accepted a restored store")
 		}
-		_, err = consensusd.ForceNewCluster(m.cfg.DataDir, discard)
+		_, err = consensusd.ForceNewCluster(m.cfg.DataDir, nil, discard)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,7 +88,7 @@ func TestRepairedLogAcceptsTheOriginOfItsStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.clear()
-	_, err = consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil)
+	_, err = consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -192,7 +192,7 @@ func TestCorruptMemberJoinsAForcedCluster(t *testing.T) {
 	m.kill()
 	c.stopAll()
 	m.must(os.Truncate(m.segment(), 400))
-	_, err := consensusd.ForceNewCluster(lead.cfg.DataDir, discard)
+	_, err := consensusd.ForceNewCluster(lead.cfg.DataDir, nil, discard)
 	m.must(err)
 	lead.start()
 	m.start()
@@ -207,7 +207,7 @@ func TestForcedClusterSurvivesItsSurvivor(t *testing.T) {
 	c, _ := healingCluster(t)
 	survivor := c.leader()
 	c.stopAll()
-	_, err := consensusd.ForceNewCluster(survivor.cfg.DataDir, discard)
+	_, err := consensusd.ForceNewCluster(survivor.cfg.DataDir, nil, discard)
 	survivor.must(err)
 	for _, m := range c.members {
 		if m != survivor {

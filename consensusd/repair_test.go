@@ -65,7 +65,7 @@ func TestRepairKeepsAMarkedLogThatContinuesTheStore(t *testing.T) {
 	m := laggingStore(t)
 	before, err := os.Stat(m.cfg.DataDir)
 	m.must(err)
-	r, err := consensusd.RepairLogWithStore(m.cfg.DataDir, m.store.describe(), discard, nil)
+	r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil)
 	if err != nil || r.StoreOnly {
 		t.Fatalf("the repair returned %+v, %v", r, err)
 	}
@@ -84,7 +84,7 @@ func TestInterruptedRepairCanBeRepeated(t *testing.T) {
 	for stage, files := range map[string]string{"ready": "*.seg SYNCED", "moving": "*.seg"} {
 		t.Run(stage, func(t *testing.T) {
 			m := laggingStore(t)
-			_, err := consensusd.RepairLogWithStore(m.cfg.DataDir, m.store.describe(), discard, nil)
+			_, err := consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil)
 			m.must(err)
 			work := filepath.Join(m.cfg.DataDir, "replaced-log-repair."+stage)
 			m.must(os.Mkdir(work, 0o700))
@@ -96,7 +96,7 @@ func TestInterruptedRepairCanBeRepeated(t *testing.T) {
 				}
 			}
 			m.markLost()
-			_, err = consensusd.RepairLogWithStore(m.cfg.DataDir, m.store.describe(), discard, nil)
+			_, err = consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil)
 			m.must(err)
 			m.requirePayloads(t, "a", "b", "c")
 		})
@@ -128,10 +128,10 @@ func TestToolsCompareLogAndStoreByAncestry(t *testing.T) {
 		if marked {
 			m.markLost()
 		}
-		if _, err := consensusd.ForceNewClusterWithStore(older, store.describe(), discard); !errors.Is(err, errs.ErrLogLost) {
+		if _, err := consensusd.ForceNewCluster(older, store.describe(), discard); !errors.Is(err, errs.ErrLogLost) {
 			t.Errorf("the forced recovery returned %v", err)
 		}
-		r, err := consensusd.RepairLogWithStore(older, store.describe(), discard, nil)
+		r, err := consensusd.RepairLog(older, store.describe(), discard, nil)
 		if err != nil || !r.StoreOnly || r.Last != uint64(store.position().Index) {
 			t.Fatalf("the repair returned %+v, %v", r, err)
 		}
@@ -153,7 +153,7 @@ func TestForcedRecoveryPrefersTheStoreToUncommittedEntries(t *testing.T) {
 	m.must(errors.Join(l.Append(nil, uncommitted, nil), l.Close()))
 	m.store.entries = append(m.store.entries, &consensuspb.Entry{Index: index + 1, Term: term + 1, Payload: []byte("b")})
 	m.store.followed = m.store.followed.UpTo(at.Index).Append(logid.Index(index+1), at.Term+1, 7)
-	r, err := consensusd.ForceNewClusterWithStore(m.cfg.DataDir, m.store.describe(), discard)
+	r, err := consensusd.ForceNewCluster(m.cfg.DataDir, m.store.describe(), discard)
 	if err != nil || r.Last != index+1 {
 		t.Fatalf("the recovery returned %+v, %v", r, err)
 	}
@@ -173,7 +173,7 @@ func TestRepairRefusesAStoreThatDoesNotFit(t *testing.T) {
 	foreign := m.store.describe()
 	foreign.ClusterId = 1
 	for want, store := range map[string]*consensuspb.DeliverStart{"store snapshot --accept-loss": old, "different history": foreign, "lacks entries that the log no longer has": {}} {
-		_, err := consensusd.RepairLogWithStore(m.cfg.DataDir, store, discard, nil)
+		_, err := consensusd.RepairLog(m.cfg.DataDir, store, discard, nil)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("the repair returned %v, want %q", err, want)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
@@ -29,7 +30,7 @@ func rolledBack(t *testing.T) (*cluster, *member) {
 
 func repairKeepsTheStore(t *testing.T, c *cluster, m *member) {
 	at := m.store.position()
-	if r, err := consensusd.RepairLog(m.cfg.DataDir, at, discard, nil); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
+	if r, err := consensusd.RepairLog(m.cfg.DataDir, &consensuspb.DeliverStart{After: at.Proto()}, discard, nil); err != nil || r.Damage == nil || r.Last != uint64(at.Index) {
 		t.Fatalf("RepairLog returned %+v, %v; the store is at %v", r, err, at)
 	}
 	m.start()

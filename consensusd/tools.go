@@ -36,15 +36,12 @@ var ErrIncomplete = errors.New("this member's data is incomplete, because it is 
 // loss of quorum.
 //
 // All entries in the log count as committed. Acknowledged entries that this member has not received are lost. A later
-// epoch begins, and the other members are removed. ForceNewCluster refuses a member that has not finished joining.
-func ForceNewCluster(dataDir string, log *slog.Logger) (r Recovered, err error) {
-	return ForceNewClusterWithStore(dataDir, nil, log)
-}
-
-// ForceNewClusterWithStore is like ForceNewCluster, and also takes the position of the member's store, or nil if that
-// is unknown. It refuses a log that has lost entries, a store of another history or with other committed entries, and a
-// store from which the log cannot continue. If the store is ahead of the log, the new cluster continues from the store.
-func ForceNewClusterWithStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger) (r Recovered, err error) {
+// epoch begins, and the other members are removed.
+//
+// store is the position of the member's store, or nil if that is unknown. If the store is ahead of the log, the new
+// cluster continues from the store. ForceNewCluster refuses a member that has not finished joining, a log that has lost
+// entries, a store of another history or with other committed entries, and a store from which the log cannot continue.
+func ForceNewCluster(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger) (r Recovered, err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
 		return r, err
@@ -114,22 +111,13 @@ type Repaired struct {
 	StoreOnly bool
 }
 
-// RepairLog is like RepairLogWithStore for a caller that knows only the index and the term of the store's position.
-// store is the zero ID if there is no store.
-func RepairLog(dataDir string, store logid.ID, log *slog.Logger, report progress.Func) (r Repaired, err error) {
-	if store.IsZero() {
-		return RepairLogWithStore(dataDir, nil, log, report)
-	}
-	return RepairLogWithStore(dataDir, &consensuspb.DeliverStart{After: store.Proto()}, log, report)
-}
-
-// RepairLogWithStore turns a member whose log is corrupt, rolled back or lost into a single-member cluster. store
+// RepairLog turns a member whose log is corrupt, rolled back or lost into a single-member cluster. store
 // is the position of the member's store, or nil if there is none.
 //
 // If the intact part of the log continues the store, that part is kept. Otherwise the new log begins after the
 // store's position. As with ForceNewCluster, a later epoch begins and the other members are removed. The old log is
 // kept in a subdirectory of dataDir. An interrupted call can be repeated.
-func RepairLogWithStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, report progress.Func) (r Repaired, err error) {
+func RepairLog(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, report progress.Func) (r Repaired, err error) {
 	o := raftlog.Options{Dir: dataDir, Log: log, FS: raftlog.ReportingFS(report)}
 	repaired := o
 	repaired.Dir = filepath.Join(dataDir, bootstrap.RepairDir)

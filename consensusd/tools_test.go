@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/consensusd"
-	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // One of three that is left alone goes on with all that it has; the others are
@@ -23,7 +22,7 @@ func TestForceNewCluster(t *testing.T) {
 	for _, m := range c.members {
 		m.kill()
 	}
-	r, err := consensusd.ForceNewCluster(left.cfg.DataDir, discard)
+	r, err := consensusd.ForceNewCluster(left.cfg.DataDir, nil, discard)
 	if err != nil || r.Epoch != 2 || len(r.Removed) != 2 {
 		t.Fatalf("%+v, %v", r, err)
 	}
@@ -61,7 +60,7 @@ func TestRepairedLogGoesOn(t *testing.T) {
 		propose(t, m, fmt.Sprint(i, payload))
 	}
 	m.halt()
-	if r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil); err != nil || r.Damage != nil || r.Aside != "" {
+	if r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil); err != nil || r.Damage != nil || r.Aside != "" {
 		t.Fatalf("a whole log: %+v, %v", r, err)
 	}
 	files, err := filepath.Glob(filepath.Join(m.cfg.DataDir, "*.seg"))
@@ -79,7 +78,7 @@ func TestRepairedLogGoesOn(t *testing.T) {
 	if _, err := consensusd.InspectLog(m.cfg.DataDir, discard, nil); err == nil || !strings.Contains(err.Error(), "log repair") {
 		t.Errorf("the damage was seen as %v", err)
 	}
-	r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.position(), discard, nil)
+	r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil)
 	if err != nil || r.Damage == nil || r.Last != uint64(m.store.position().Index) {
 		t.Fatalf("%+v, %v; the store is at %v", r, err, m.store.position())
 	}
@@ -96,7 +95,7 @@ func TestRepairedLogGoesOn(t *testing.T) {
 	// Without a store there is what was whole.
 	m.halt()
 	m.cfg.DataDir = r.Aside
-	if r, err = consensusd.RepairLog(m.cfg.DataDir, logid.ID{}, discard, nil); err != nil || r.Last < 10 {
+	if r, err = consensusd.RepairLog(m.cfg.DataDir, nil, discard, nil); err != nil || r.Last < 10 {
 		t.Fatalf("%+v, %v", r, err)
 	}
 	m.store = newStore(m)

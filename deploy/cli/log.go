@@ -99,7 +99,7 @@ WARNING: acknowledged writes that are in neither the intact log nor the store ar
 			if err != nil {
 				return fmt.Errorf("verify the member's store: %w", err)
 			}
-			r, err := consensusd.RepairLogWithStore(consensusDir(dir), store, log, b.Report)
+			r, err := consensusd.RepairLog(consensusDir(dir), store, log, b.Report)
 			b.Clear()
 			switch {
 			case err != nil:

@@ -59,7 +59,7 @@ func (m *member) markForced() error {
 func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consensusd.Recovered, err error) {
 	if storeDir == "" {
 		log.Warn("the member's store is not checked; if it is empty, corrupt or being copied, the new cluster may serve nothing")
-		return consensusd.ForceNewCluster(consensusDir, log)
+		return consensusd.ForceNewCluster(consensusDir, nil, log)
 	}
 	switch store, err := offline.Position(storeDir, log); {
 	case errors.Is(err, engine.ErrCorrupt):
@@ -67,7 +67,7 @@ func ForceNewCluster(consensusDir, storeDir string, log *slog.Logger) (r consens
 	case err != nil: // the store may be ahead of the log, and the new cluster would discard its writes
 		return r, fmt.Errorf("read the member's store, which must be stopped: %w", err)
 	default:
-		return consensusd.ForceNewClusterWithStore(consensusDir, store, log)
+		return consensusd.ForceNewCluster(consensusDir, store, log)
 	}
 }
 
