@@ -52,8 +52,8 @@
 // The epoch alone does not identify a sequence of entries. Two bootstraps with the same flags have the same
 // cluster ID, epoch and terms, and so do two restores. Each log therefore also has a random history ID. The
 // first leader proposes it as soon as it is elected, and ForceNewCluster and RepairLog replace it. The ID is
-// a field of the member rows, which release 0.1.0 preserves. A cluster of 0.1.0 gets its ID when an upgraded
-// member first becomes leader. A store saves the ID with the next command that it applies.
+// a field of the member rows. A log that release 0.1.0 has written gets its ID from the first leader after the
+// upgrade. A store saves the ID with the next command that it applies.
 //
 // If the epoch or the history ID of two daemons differs:
 //
@@ -65,8 +65,6 @@
 //   - A store rejects the streams of a gateway or lessor, which then ejects the store.
 //   - A gateway drops the batches of the change feed.
 //   - A store skips the other store in state transfers and hash comparisons.
-//
-// Daemons of release 0.1.0 do not compare history IDs.
 //
 // # Rollbacks
 //

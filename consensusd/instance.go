@@ -107,7 +107,8 @@ func (c *Consensusd) checkDirectory() error {
 	return nil
 }
 
-// open opens the log and makes it the current instance. If there is no log, first describes the new one.
+// open opens the log, checks that the member may start with it, and makes it the current instance. If there is no log,
+// first describes the new one.
 func (c *Consensusd) open(first func() (membership.Identity, node.Meta, error)) error {
 	store, marker, err := bootstrap.OpenLog(c.logOptions(), c.cfg.self(), first)
 	if err != nil {
@@ -123,6 +124,9 @@ func (c *Consensusd) open(first func() (membership.Identity, node.Meta, error)) 
 	start, err := node.ReadStart(store)
 	if err == nil && start.Empty {
 		err = c.checkFirstMembership(store.ID)
+	}
+	if err == nil {
+		err = c.refuseOldPeers(store.ID, start.State.Members)
 	}
 	if err == nil {
 		err = c.assemble(store, marker, start)

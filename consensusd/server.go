@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/logid"
 	"github.com/quartet-kv/quartet/services/lib/receive"
 	"github.com/quartet-kv/quartet/services/lib/trust"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // server is the Consensus service as gRPC wants it.
@@ -172,7 +173,7 @@ func (s *server) GetStatus(_ context.Context, r *consensuspb.GetStatusRequest) (
 	return st, nil
 }
 
-// status returns the node's view with the current log positions.
+// status returns the node's view, with the current log positions and the settings of this process.
 func (in *instance) status() (*consensuspb.Status, error) {
 	view, _ := in.node.Observe()
 	st := proto.CloneOf(view)
@@ -183,6 +184,7 @@ func (in *instance) status() (*consensuspb.Status, error) {
 	if st.Last, err = in.storage.LastIndex(); err != nil {
 		return nil, asStatus(err)
 	}
+	st.Protocol = version.Protocol()
 	st.SlowestWrite = int64(in.node.SlowestWrite())
 	progress := in.hub.Progress()
 	st.Commit, st.SelfHeal, st.Unlisted = in.hub.Ready(), in.cfg.SelfHeal, in.unlisted(st)

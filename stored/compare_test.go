@@ -55,17 +55,6 @@ func (s alteredStream) Send(r *consensuspb.DeliverResponse) error {
 	return s.Consensus_DeliverServer.Send(r)
 }
 
-// withoutChain is a store of release 0.5.0.
-type withoutChain struct{ storepb.StoreServer }
-
-func (w withoutChain) GetStatus(ctx context.Context, r *storepb.GetStatusRequest) (*storepb.Status, error) {
-	status, err := w.StoreServer.GetStatus(ctx, r)
-	if err == nil {
-		status.Chain, status.Origin = 0, nil
-	}
-	return status, err
-}
-
 func compactAt(revision int64) *logpb.Command {
 	return storetest.Command(logpb.Command_COMPACT, &etcdserverpb.CompactionRequest{Revision: revision})
 }
@@ -110,24 +99,19 @@ func TestComparisonFindsEachDivergence(t *testing.T) {
 	write, nothing := storetest.Put("k", "w"), storetest.Delete("absent", "")
 	for name, kind := range map[string]struct {
 		common, odd *logpb.Command
-		// oldPeers is true if peers of release 0.5.0 reveal the divergence too.
-		oldPeers bool
 	}{
-		"extra revision":     {nothing, write, true},
-		"missing revision":   {write, nothing, true},
-		"another value":      {write, storetest.Put("k", "x"), true},
-		"later compaction":   {compactAt(2), compactAt(3), true},
-		"earlier compaction": {compactAt(3), compactAt(2), true},
-		"missing lease":      {grant(60), nothing, false},
-		"another TTL":        {grant(60), grant(61), false},
-		"another user":       {addUser("a"), addUser("b"), false},
+		"extra revision":     {nothing, write},
+		"missing revision":   {write, nothing},
+		"another value":      {write, storetest.Put("k", "x")},
+		"later compaction":   {compactAt(2), compactAt(3)},
+		"earlier compaction": {compactAt(3), compactAt(2)},
+		"missing lease":      {grant(60), nothing},
+		"another TTL":        {grant(60), grant(61)},
+		"another user":       {addUser("a"), addUser("b")},
 	} {
 		start := func(t *testing.T, peers int) (*cluster, running) {
 			t.Parallel()
 			c := newCluster(t)
-			if kind.oldPeers {
-				c.spoil = func(s storepb.StoreServer) storepb.StoreServer { return withoutChain{s} }
-			}
 			return c, c.diverge(peers, kind.common, kind.odd)
 		}
 		t.Run(name+", three members", func(t *testing.T) {

@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/errs"
 	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/services/lib/keyspace"
+	"github.com/quartet-kv/quartet/services/lib/version"
 	"github.com/quartet-kv/quartet/stored/internal/apply"
 	"github.com/quartet-kv/quartet/stored/internal/compact"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
@@ -41,14 +42,28 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/transfer"
 )
 
-// Command is the daemon's command line.
+// Command returns the command that runs a store as a separate process.
 func Command() *cobra.Command {
 	cfg := DefaultConfig()
 	return daemon.Command("stored", "Run the store daemon (applies the Raft log and serves reads)", &cfg, func(env daemon.Env) (daemon.Service, error) {
+		if err := refuseOldMember(cfg, env); err != nil {
+			return nil, err
+		}
 		cfg.MemoryLimit = budget.Limit(cfg.MemoryBudget)
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		return New(cfg, Deps{Log: env.Log, Metrics: env.Metrics, Dialer: env.Dialer, BusTLS: env.BusTLS, BusCAs: env.BusCAs})
 	})
+}
+
+// refuseOldMember returns an error if the local consensusd responds, and runs a release that is too old. The store must
+// not open its files then. It could convert them, and the old gateways would lose a store, because it refuses their calls.
+func refuseOldMember(cfg Config, env daemon.Env) error {
+	if len(cfg.MemberConsensus) == 0 {
+		return nil // New reports the missing flag
+	}
+	receiver := transfer.Receiver{Dialer: env.Dialer, Consensus: cfg.MemberConsensus}
+	local, _ := receiver.Local(context.Background()) // the daemons of a member may start in any order
+	return version.CheckMember(local)
 }
 
 // New opens the store and finds where it stands. Run closes it: a Stored that

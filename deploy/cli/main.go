@@ -108,7 +108,7 @@ func arguments(root *cobra.Command, argv []string) []string {
 
 // exitCode returns the exit status for the result of a command. "quartet member" follows etcd: 2 for
 // a command line that cannot be parsed, and 0 for a removed member, which a supervisor must not
-// restart. After SIGTERM the status is 0, as in release 0.1.0; etcd instead dies from the signal
+// restart. After SIGTERM the status is 0; etcd instead dies from the signal
 // unless it is process 1.
 func exitCode(cmd *cobra.Command, err error) int {
 	var usage *etcdflags.UsageError

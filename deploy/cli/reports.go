@@ -24,7 +24,7 @@ func getReport[R any](ctx context.Context, client *clientv3.Client, get func(*gr
 		if err != nil {
 			return nil, err
 		}
-		// A later failure does not replace the first one, unless that came from an older release.
+		// A later failure does not replace the first one, unless that came from a server that lacks the service, such as etcd.
 		if report, err = get(conn); err == nil || code == codes.Unimplemented {
 			failure = err
 		}

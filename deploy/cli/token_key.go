@@ -20,7 +20,7 @@ func replaceTokenKeyCommand() *cobra.Command {
 		Long: `Gives the cluster a new random key, which revokes all simple tokens and ends their watch and keep-alive streams.
 Run it after a data directory has been cloned or has leaked. Change the passwords first, because the copy has their hashes.
 clientv3 logs in again by itself, and resumes its watches. Other clients must log in again.
-The command requires the root role, a quorum, and release 0.8.0 or later on every member. Repeating it is safe.`,
+The command requires the root role and a quorum. Repeating it is safe.`,
 		Args: cobra.NoArgs, SilenceUsage: true, SilenceErrors: true,
 	}
 	flags := addClientFlags(cmd.Flags())

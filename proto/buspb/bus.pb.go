@@ -50,15 +50,14 @@ type Batch struct {
 	// History is the publisher's history ID; 0 if it is unknown.
 	History uint64 `protobuf:"varint,12,opt,name=history,proto3" json:"history,omitempty"`
 	// Prev_term is the term of the entry at prev_index. If it is set, all entries of the batch have the term of at.
-	// Releases before 0.4.0 send 0.
 	PrevTerm uint64 `protobuf:"varint,13,opt,name=prev_term,json=prevTerm,proto3" json:"prev_term,omitempty"`
-	// Omitted is set, together with pull, if the store has not kept the events of the batch. A receiver accepts
-	// such a batch, and reads the events that it needs from the history. Releases before 0.4.0 ignore the field.
+	// Omitted is set, together with pull, if the store has not kept the events of the batch. A receiver accepts such a
+	// batch, and reads the events that it needs from the history.
 	Omitted *KeySummary `protobuf:"bytes,14,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	// Prev_leadership is the ID of the leadership of the entry at prev_index, if that entry has another term than at.
 	PrevLeadership uint64 `protobuf:"fixed64,15,opt,name=prev_leadership,json=prevLeadership,proto3" json:"prev_leadership,omitempty"`
 	// Compressed is an S2 block of the whole encoded batch, which the receiver uses instead of this message. Pull is set
-	// and revisions is empty, so releases before 0.8.0 ignore the field and read the batch from a store.
+	// and revisions is empty.
 	Compressed []byte `protobuf:"bytes,16,opt,name=compressed,proto3" json:"compressed,omitempty"`
 	// Compressed_checksum is the CRC-32C of compressed.
 	CompressedChecksum uint32 `protobuf:"fixed32,17,opt,name=compressed_checksum,json=compressedChecksum,proto3" json:"compressed_checksum,omitempty"`

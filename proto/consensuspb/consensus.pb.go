@@ -177,7 +177,7 @@ type InquireResponse struct {
 	ClusterId uint64 `protobuf:"varint,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Waits tells an operator why the member has no log, and what it waits for.
 	Waits string `protobuf:"bytes,3,opt,name=waits,proto3" json:"waits,omitempty"`
-	// Process is a random number that identifies the responding process. Release 0.3.0 sends 0.
+	// Process is a random number that identifies the responding process.
 	Process uint64 `protobuf:"fixed64,4,opt,name=process,proto3" json:"process,omitempty"`
 	// Join_only is true if the member's configuration says that its cluster exists.
 	JoinOnly      bool `protobuf:"varint,5,opt,name=join_only,json=joinOnly,proto3" json:"join_only,omitempty"`
@@ -638,7 +638,7 @@ type MembersResponse struct {
 	Id uint64 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
 	// Term is the leader's.
 	Term uint64 `protobuf:"varint,3,opt,name=term,proto3" json:"term,omitempty"`
-	// MembersIndex is the index of the log entry that last changed Members. Release 0.1.0 sends 0.
+	// MembersIndex is the index of the log entry that last changed Members.
 	MembersIndex  uint64 `protobuf:"varint,4,opt,name=members_index,json=membersIndex,proto3" json:"members_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -933,7 +933,7 @@ type ReadIndexResponse struct {
 	// Term is the leader's term, which a gateway writes into headers.
 	Term uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	// Concurrent is set if the member starts a request of this stream before it
-	// has answered the earlier ones. Release 0.4.0 and older ones do not.
+	// has answered the earlier ones. It is always true; a caller of release 0.9.0 otherwise sends one request at a time.
 	Concurrent    bool `protobuf:"varint,3,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1056,12 +1056,10 @@ type DeliverStart struct {
 	Own bool `protobuf:"varint,4,opt,name=own,proto3" json:"own,omitempty"`
 	// History is the history ID of the position in after; 0 if the store does not know it.
 	History uint64 `protobuf:"varint,5,opt,name=history,proto3" json:"history,omitempty"`
-	// Receipt is set only for the local member. Releases 0.1.0 and 0.2.0 do not send it.
+	// Receipt is set only for the local member.
 	Receipt *Receipt `protobuf:"bytes,6,opt,name=receipt,proto3" json:"receipt,omitempty"`
-	// Only release 0.4.0 uses last_command.
-	LastCommand *logpb.Fingerprint `protobuf:"bytes,7,opt,name=last_command,json=lastCommand,proto3" json:"last_command,omitempty"`
-	// Preview is true for a second stream of a store, whose entries are not applied. It has no part in the progress
-	// of the stores. Releases before 0.4.0 take it for the stream of another member's store.
+	// Preview is true for a second stream of a store, whose entries are not applied. It has no part in the progress of
+	// the stores.
 	Preview bool `protobuf:"varint,8,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Lineage describes the entries that the store has applied. It may end before after.
 	Lineage *logpb.Lineage `protobuf:"bytes,9,opt,name=lineage,proto3" json:"lineage,omitempty"`
@@ -1139,13 +1137,6 @@ func (x *DeliverStart) GetHistory() uint64 {
 func (x *DeliverStart) GetReceipt() *Receipt {
 	if x != nil {
 		return x.Receipt
-	}
-	return nil
-}
-
-func (x *DeliverStart) GetLastCommand() *logpb.Fingerprint {
-	if x != nil {
-		return x.LastCommand
 	}
 	return nil
 }
@@ -1311,8 +1302,8 @@ type DeliverResponse struct {
 	Publish bool `protobuf:"varint,7,opt,name=publish,proto3" json:"publish,omitempty"`
 	// History is the log's history ID; see Status.
 	History uint64 `protobuf:"varint,8,opt,name=history,proto3" json:"history,omitempty"`
-	// Unconfirmed is true until a leader has accepted the member's log since the member started. The cluster may
-	// have continued without the entries of such a log. Releases before 0.4.0 send false.
+	// Unconfirmed is true until a leader has accepted the member's log since the member started. The cluster may have
+	// continued without the entries of such a log.
 	Unconfirmed bool `protobuf:"varint,9,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Lineage describes the log, also beyond commit. It is set in the first response, and in the first after a change.
 	Lineage *logpb.Lineage `protobuf:"bytes,10,opt,name=lineage,proto3" json:"lineage,omitempty"`
@@ -1527,9 +1518,9 @@ func (*ObserveRequest) Descriptor() ([]byte, []int) {
 
 type GetStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
+	// With_certificates requests Status.certificates.
 	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
-	Brief            bool `protobuf:"varint,2,opt,name=brief,proto3" json:"brief,omitempty"` // requests only role, term, leader, commit and write_stall; releases up to 0.6.0 ignore it
+	Brief            bool `protobuf:"varint,2,opt,name=brief,proto3" json:"brief,omitempty"` // requests only role, term, leader, commit and write_stall
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1614,9 +1605,8 @@ type Status struct {
 	// voter, empty when it is ready; and for each voter that it has not heard for an
 	// election timeout, why.
 	Waits map[uint64]string `protobuf:"bytes,19,rep,name=waits,proto3" json:"waits,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// History is a random ID that distinguishes this log from those of other bootstraps,
-	// restores and recoveries with the same cluster ID and epoch. It is 0 until a leader has
-	// committed one. Release 0.1.0 leaves it 0: use logid.HistoryOf, which also reads members.
+	// History is a random ID that distinguishes this log from those of other bootstraps, restores and recoveries with the
+	// same cluster ID and epoch. It is 0 until a leader has committed one.
 	History uint64 `protobuf:"varint,20,opt,name=history,proto3" json:"history,omitempty"`
 	// Seed identifies the restored or imported data from which the log began. It is 0 if the log
 	// began empty, or if release 0.1.0 or 0.2.0 created it.
@@ -1639,11 +1629,11 @@ type Status struct {
 	// Snapshot_members is the membership of a snapshot that waits for the local store. It may list further sources of a copy.
 	SnapshotMembers []*Member `protobuf:"bytes,29,rep,name=snapshot_members,json=snapshotMembers,proto3" json:"snapshot_members,omitempty"`
 	// Client_settings has the values that clients can notice at this member, by the names of gatewayd's flags. A member
-	// without a gateway has only the election timeout. Release 0.4.0 and older send neither this field nor the next.
+	// without a gateway has only the election timeout.
 	ClientSettings map[string]string `protobuf:"bytes,30,rep,name=client_settings,json=clientSettings,proto3" json:"client_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Payload_bytes_max is the largest payload that the member accepts as the leader.
 	PayloadBytesMax int64 `protobuf:"varint,31,opt,name=payload_bytes_max,json=payloadBytesMax,proto3" json:"payload_bytes_max,omitempty"`
-	// Slowest_write is the longest recent write to the member's log, in nanoseconds. Release 0.4.0 and older leave it 0.
+	// Slowest_write is the longest recent write to the member's log, in nanoseconds.
 	SlowestWrite int64 `protobuf:"varint,32,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
 	Certificates map[string]int64 `protobuf:"bytes,33,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
@@ -1655,8 +1645,10 @@ type Status struct {
 	LocalStores int32 `protobuf:"varint,36,opt,name=local_stores,json=localStores,proto3" json:"local_stores,omitempty"`
 	// Unreached lists the voters to which this member cannot send.
 	Unreached []uint64 `protobuf:"varint,37,rep,packed,name=unreached,proto3" json:"unreached,omitempty"`
-	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
-	Findings      []*gatewaypb.Finding `protobuf:"bytes,38,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Findings says why the ports of the process turn away connections. It is sent with the certificates.
+	Findings []*gatewaypb.Finding `protobuf:"bytes,38,rep,name=findings,proto3" json:"findings,omitempty"`
+	// Protocol is that of the responding process. Releases up to 0.9.0 send 0; see version.CheckMember.
+	Protocol      uint32 `protobuf:"varint,39,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1957,6 +1949,13 @@ func (x *Status) GetFindings() []*gatewaypb.Finding {
 	return nil
 }
 
+func (x *Status) GetProtocol() uint32 {
+	if x != nil {
+		return x.Protocol
+	}
+	return 0
+}
+
 // Member is one row of the membership, which lives in the log and nowhere else.
 type Member struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -1980,20 +1979,17 @@ type Member struct {
 	// Protocol and release of the build that the member runs; see services/lib/version.
 	Protocol uint32 `protobuf:"varint,11,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	Release  string `protobuf:"bytes,12,opt,name=release,proto3" json:"release,omitempty"`
-	// History is the history ID, the same in every row that has it. It is replicated in the
-	// rows because release 0.1.0 stores and forwards their unknown fields.
+	// History is the history ID, the same in every row that has it.
 	History uint64 `protobuf:"varint,13,opt,name=history,proto3" json:"history,omitempty"`
 	// Replaced holds the Unix times at which this member replaced itself: the latest, and those of the
 	// 24 hours before it, in ascending order. Replace_cause is the cause of the latest.
 	Replaced     []int64 `protobuf:"varint,14,rep,packed,name=replaced,proto3" json:"replaced,omitempty"`
 	ReplaceCause string  `protobuf:"bytes,15,opt,name=replace_cause,json=replaceCause,proto3" json:"replace_cause,omitempty"`
-	// Client_urls are the last known URLs of the gateway inside the member. Releases 0.1.0 and 0.2.0 store and
-	// forward them as an unknown field. Releases 0.3.0 to 0.5.0 also set them for a member of separate daemons.
+	// Client_urls are the last known URLs of the gateway inside the member.
 	ClientUrls []string `protobuf:"bytes,16,rep,name=client_urls,json=clientUrls,proto3" json:"client_urls,omitempty"`
-	// Token is a hash of the cluster token with which the member runs. It is 0 for releases before 0.4.0.
+	// Token is a hash of the cluster token with which the member runs. It is 0 if the member has not run since release 0.3.0.
 	Token uint64 `protobuf:"fixed64,17,opt,name=token,proto3" json:"token,omitempty"`
-	// Gateways are the separate gateways that are bound to the member, or were until some minutes ago. Releases up to
-	// 0.5.0 store and forward them as an unknown field.
+	// Gateways are the separate gateways that are bound to the member, or were until some minutes ago.
 	Gateways      []*AnnouncedGateway `protobuf:"bytes,18,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2447,7 +2443,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"concurrent\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
-	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\x92\x03\n" +
+	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xd8\x02\n" +
 	"\fDeliverStart\x12+\n" +
 	"\x05after\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x05after\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\tR\x05store\x12\x1d\n" +
@@ -2455,12 +2451,11 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"cluster_id\x18\x03 \x01(\x04R\tclusterId\x12\x10\n" +
 	"\x03own\x18\x04 \x01(\bR\x03own\x12\x18\n" +
 	"\ahistory\x18\x05 \x01(\x04R\ahistory\x127\n" +
-	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\x12>\n" +
-	"\flast_command\x18\a \x01(\v2\x1b.quartet.log.v1.FingerprintR\vlastCommand\x12\x18\n" +
+	"\areceipt\x18\x06 \x01(\v2\x1d.quartet.consensus.v1.ReceiptR\areceipt\x12\x18\n" +
 	"\apreview\x18\b \x01(\bR\apreview\x121\n" +
 	"\alineage\x18\t \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12.\n" +
 	"\x06origin\x18\n" +
-	" \x01(\v2\x16.quartet.log.v1.OriginR\x06origin\"l\n" +
+	" \x01(\v2\x16.quartet.log.v1.OriginR\x06originJ\x04\b\a\x10\b\"l\n" +
 	"\aReceipt\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -2490,7 +2485,7 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x0eObserveRequest\"U\n" +
 	"\x10GetStatusRequest\x12+\n" +
 	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\x12\x14\n" +
-	"\x05brief\x18\x02 \x01(\bR\x05brief\"\xe6\f\n" +
+	"\x05brief\x18\x02 \x01(\bR\x05brief\"\x82\r\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -2532,7 +2527,8 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"writeStall\x12!\n" +
 	"\flocal_stores\x18$ \x01(\x05R\vlocalStores\x12\x1c\n" +
 	"\tunreached\x18% \x03(\x04R\tunreached\x127\n" +
-	"\bfindings\x18& \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x1a8\n" +
+	"\bfindings\x18& \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x1a\n" +
+	"\bprotocol\x18' \x01(\rR\bprotocol\x1a8\n" +
 	"\n" +
 	"WaitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
@@ -2660,10 +2656,9 @@ var file_consensuspb_consensus_proto_goTypes = []any{
 	nil,                              // 34: quartet.consensus.v1.Status.ClientSettingsEntry
 	nil,                              // 35: quartet.consensus.v1.Status.CertificatesEntry
 	(*logpb.LogID)(nil),              // 36: quartet.log.v1.LogID
-	(*logpb.Fingerprint)(nil),        // 37: quartet.log.v1.Fingerprint
-	(*logpb.Lineage)(nil),            // 38: quartet.log.v1.Lineage
-	(*logpb.Origin)(nil),             // 39: quartet.log.v1.Origin
-	(*gatewaypb.Finding)(nil),        // 40: quartet.gateway.v1.Finding
+	(*logpb.Lineage)(nil),            // 37: quartet.log.v1.Lineage
+	(*logpb.Origin)(nil),             // 38: quartet.log.v1.Origin
+	(*gatewaypb.Finding)(nil),        // 39: quartet.gateway.v1.Finding
 }
 var file_consensuspb_consensus_proto_depIdxs = []int32{
 	0,  // 0: quartet.consensus.v1.InquireResponse.content:type_name -> quartet.consensus.v1.InquireResponse.Content
@@ -2674,61 +2669,60 @@ var file_consensuspb_consensus_proto_depIdxs = []int32{
 	21, // 5: quartet.consensus.v1.DeliverRequest.progress:type_name -> quartet.consensus.v1.DeliverProgress
 	36, // 6: quartet.consensus.v1.DeliverStart.after:type_name -> quartet.log.v1.LogID
 	20, // 7: quartet.consensus.v1.DeliverStart.receipt:type_name -> quartet.consensus.v1.Receipt
-	37, // 8: quartet.consensus.v1.DeliverStart.last_command:type_name -> quartet.log.v1.Fingerprint
-	38, // 9: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
-	39, // 10: quartet.consensus.v1.DeliverStart.origin:type_name -> quartet.log.v1.Origin
-	36, // 11: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
-	36, // 12: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
-	23, // 13: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
-	38, // 14: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
-	39, // 15: quartet.consensus.v1.DeliverResponse.origin:type_name -> quartet.log.v1.Origin
-	1,  // 16: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
-	27, // 17: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
-	33, // 18: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
-	38, // 19: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	27, // 20: quartet.consensus.v1.Status.snapshot_members:type_name -> quartet.consensus.v1.Member
-	34, // 21: quartet.consensus.v1.Status.client_settings:type_name -> quartet.consensus.v1.Status.ClientSettingsEntry
-	35, // 22: quartet.consensus.v1.Status.certificates:type_name -> quartet.consensus.v1.Status.CertificatesEntry
-	40, // 23: quartet.consensus.v1.Status.findings:type_name -> quartet.gateway.v1.Finding
-	28, // 24: quartet.consensus.v1.Member.gateways:type_name -> quartet.consensus.v1.AnnouncedGateway
-	28, // 25: quartet.consensus.v1.AnnounceGatewayRequest.gateway:type_name -> quartet.consensus.v1.AnnouncedGateway
-	14, // 26: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
-	16, // 27: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
-	18, // 28: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
-	24, // 29: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
-	25, // 30: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
-	16, // 31: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
-	6,  // 32: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
-	7,  // 33: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
-	8,  // 34: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
-	9,  // 35: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
-	10, // 36: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
-	12, // 37: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
-	31, // 38: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
-	29, // 39: quartet.consensus.v1.Gateways.Announce:input_type -> quartet.consensus.v1.AnnounceGatewayRequest
-	2,  // 40: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
-	4,  // 41: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
-	15, // 42: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
-	17, // 43: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
-	22, // 44: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
-	26, // 45: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
-	26, // 46: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
-	17, // 47: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
-	11, // 48: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 49: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 50: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 51: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
-	11, // 52: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
-	13, // 53: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
-	32, // 54: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
-	30, // 55: quartet.consensus.v1.Gateways.Announce:output_type -> quartet.consensus.v1.AnnounceGatewayResponse
-	3,  // 56: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
-	5,  // 57: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
-	42, // [42:58] is the sub-list for method output_type
-	26, // [26:42] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	37, // 8: quartet.consensus.v1.DeliverStart.lineage:type_name -> quartet.log.v1.Lineage
+	38, // 9: quartet.consensus.v1.DeliverStart.origin:type_name -> quartet.log.v1.Origin
+	36, // 10: quartet.consensus.v1.DeliverProgress.applied:type_name -> quartet.log.v1.LogID
+	36, // 11: quartet.consensus.v1.DeliverProgress.synced:type_name -> quartet.log.v1.LogID
+	23, // 12: quartet.consensus.v1.DeliverResponse.entries:type_name -> quartet.consensus.v1.Entry
+	37, // 13: quartet.consensus.v1.DeliverResponse.lineage:type_name -> quartet.log.v1.Lineage
+	38, // 14: quartet.consensus.v1.DeliverResponse.origin:type_name -> quartet.log.v1.Origin
+	1,  // 15: quartet.consensus.v1.Status.role:type_name -> quartet.consensus.v1.Status.Role
+	27, // 16: quartet.consensus.v1.Status.members:type_name -> quartet.consensus.v1.Member
+	33, // 17: quartet.consensus.v1.Status.waits:type_name -> quartet.consensus.v1.Status.WaitsEntry
+	37, // 18: quartet.consensus.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	27, // 19: quartet.consensus.v1.Status.snapshot_members:type_name -> quartet.consensus.v1.Member
+	34, // 20: quartet.consensus.v1.Status.client_settings:type_name -> quartet.consensus.v1.Status.ClientSettingsEntry
+	35, // 21: quartet.consensus.v1.Status.certificates:type_name -> quartet.consensus.v1.Status.CertificatesEntry
+	39, // 22: quartet.consensus.v1.Status.findings:type_name -> quartet.gateway.v1.Finding
+	28, // 23: quartet.consensus.v1.Member.gateways:type_name -> quartet.consensus.v1.AnnouncedGateway
+	28, // 24: quartet.consensus.v1.AnnounceGatewayRequest.gateway:type_name -> quartet.consensus.v1.AnnouncedGateway
+	14, // 25: quartet.consensus.v1.Consensus.Propose:input_type -> quartet.consensus.v1.ProposeRequest
+	16, // 26: quartet.consensus.v1.Consensus.ReadIndex:input_type -> quartet.consensus.v1.ReadIndexRequest
+	18, // 27: quartet.consensus.v1.Consensus.Deliver:input_type -> quartet.consensus.v1.DeliverRequest
+	24, // 28: quartet.consensus.v1.Consensus.Observe:input_type -> quartet.consensus.v1.ObserveRequest
+	25, // 29: quartet.consensus.v1.Consensus.GetStatus:input_type -> quartet.consensus.v1.GetStatusRequest
+	16, // 30: quartet.consensus.v1.ReadIndexes.Stream:input_type -> quartet.consensus.v1.ReadIndexRequest
+	6,  // 31: quartet.consensus.v1.Members.ListMembers:input_type -> quartet.consensus.v1.ListMembersRequest
+	7,  // 32: quartet.consensus.v1.Members.AddMember:input_type -> quartet.consensus.v1.AddMemberRequest
+	8,  // 33: quartet.consensus.v1.Members.UpdateMember:input_type -> quartet.consensus.v1.UpdateMemberRequest
+	9,  // 34: quartet.consensus.v1.Members.PromoteMember:input_type -> quartet.consensus.v1.PromoteMemberRequest
+	10, // 35: quartet.consensus.v1.Members.RemoveMember:input_type -> quartet.consensus.v1.RemoveMemberRequest
+	12, // 36: quartet.consensus.v1.Members.MoveLeader:input_type -> quartet.consensus.v1.MoveLeaderRequest
+	31, // 37: quartet.consensus.v1.ClientURLs.Record:input_type -> quartet.consensus.v1.RecordClientURLsRequest
+	29, // 38: quartet.consensus.v1.Gateways.Announce:input_type -> quartet.consensus.v1.AnnounceGatewayRequest
+	2,  // 39: quartet.consensus.v1.Recovery.Inquire:input_type -> quartet.consensus.v1.InquireRequest
+	4,  // 40: quartet.consensus.v1.Recovery.Admit:input_type -> quartet.consensus.v1.AdmitRequest
+	15, // 41: quartet.consensus.v1.Consensus.Propose:output_type -> quartet.consensus.v1.ProposeResponse
+	17, // 42: quartet.consensus.v1.Consensus.ReadIndex:output_type -> quartet.consensus.v1.ReadIndexResponse
+	22, // 43: quartet.consensus.v1.Consensus.Deliver:output_type -> quartet.consensus.v1.DeliverResponse
+	26, // 44: quartet.consensus.v1.Consensus.Observe:output_type -> quartet.consensus.v1.Status
+	26, // 45: quartet.consensus.v1.Consensus.GetStatus:output_type -> quartet.consensus.v1.Status
+	17, // 46: quartet.consensus.v1.ReadIndexes.Stream:output_type -> quartet.consensus.v1.ReadIndexResponse
+	11, // 47: quartet.consensus.v1.Members.ListMembers:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 48: quartet.consensus.v1.Members.AddMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 49: quartet.consensus.v1.Members.UpdateMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 50: quartet.consensus.v1.Members.PromoteMember:output_type -> quartet.consensus.v1.MembersResponse
+	11, // 51: quartet.consensus.v1.Members.RemoveMember:output_type -> quartet.consensus.v1.MembersResponse
+	13, // 52: quartet.consensus.v1.Members.MoveLeader:output_type -> quartet.consensus.v1.MoveLeaderResponse
+	32, // 53: quartet.consensus.v1.ClientURLs.Record:output_type -> quartet.consensus.v1.RecordClientURLsResponse
+	30, // 54: quartet.consensus.v1.Gateways.Announce:output_type -> quartet.consensus.v1.AnnounceGatewayResponse
+	3,  // 55: quartet.consensus.v1.Recovery.Inquire:output_type -> quartet.consensus.v1.InquireResponse
+	5,  // 56: quartet.consensus.v1.Recovery.Admit:output_type -> quartet.consensus.v1.AdmitResponse
+	41, // [41:57] is the sub-list for method output_type
+	25, // [25:41] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_consensuspb_consensus_proto_init() }

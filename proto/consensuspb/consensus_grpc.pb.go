@@ -301,7 +301,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ReadIndexes serves read indexes at any member. Release 0.1.0 lacks this service.
+// ReadIndexes serves read indexes at any member.
 type ReadIndexesClient interface {
 	// Stream sends one response for each request, in order. A response is valid
 	// for the reads that arrived before its request was sent. A follower or a
@@ -334,7 +334,7 @@ type ReadIndexes_StreamClient = grpc.BidiStreamingClient[ReadIndexRequest, ReadI
 // All implementations must embed UnimplementedReadIndexesServer
 // for forward compatibility.
 //
-// ReadIndexes serves read indexes at any member. Release 0.1.0 lacks this service.
+// ReadIndexes serves read indexes at any member.
 type ReadIndexesServer interface {
 	// Stream sends one response for each request, in order. A response is valid
 	// for the reads that arrived before its request was sent. A follower or a
@@ -715,7 +715,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// ClientURLs keeps client URLs in the membership. Releases 0.1.0 and 0.2.0 lack this service.
+// ClientURLs keeps client URLs in the membership.
 type ClientURLsClient interface {
 	// Record replaces the client URLs of a member. Only the leader accepts the call. The call may be repeated.
 	Record(ctx context.Context, in *RecordClientURLsRequest, opts ...grpc.CallOption) (*RecordClientURLsResponse, error)
@@ -743,7 +743,7 @@ func (c *clientURLsClient) Record(ctx context.Context, in *RecordClientURLsReque
 // All implementations must embed UnimplementedClientURLsServer
 // for forward compatibility.
 //
-// ClientURLs keeps client URLs in the membership. Releases 0.1.0 and 0.2.0 lack this service.
+// ClientURLs keeps client URLs in the membership.
 type ClientURLsServer interface {
 	// Record replaces the client URLs of a member. Only the leader accepts the call. The call may be repeated.
 	Record(context.Context, *RecordClientURLsRequest) (*RecordClientURLsResponse, error)
@@ -823,7 +823,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Gateways keeps separate gateways in the membership. Releases up to 0.5.0 lack this service.
+// Gateways keeps separate gateways in the membership.
 type GatewaysClient interface {
 	// Announce keeps a gateway in the row of its member for some minutes. Only the leader accepts the call.
 	Announce(ctx context.Context, in *AnnounceGatewayRequest, opts ...grpc.CallOption) (*AnnounceGatewayResponse, error)
@@ -851,7 +851,7 @@ func (c *gatewaysClient) Announce(ctx context.Context, in *AnnounceGatewayReques
 // All implementations must embed UnimplementedGatewaysServer
 // for forward compatibility.
 //
-// Gateways keeps separate gateways in the membership. Releases up to 0.5.0 lack this service.
+// Gateways keeps separate gateways in the membership.
 type GatewaysServer interface {
 	// Announce keeps a gateway in the row of its member for some minutes. Only the leader accepts the call.
 	Announce(context.Context, *AnnounceGatewayRequest) (*AnnounceGatewayResponse, error)
@@ -932,7 +932,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Recovery lets a member without a usable log enter its cluster. Releases 0.1.0 and 0.2.0 lack this service.
+// Recovery lets a member without a usable log enter its cluster.
 type RecoveryClient interface {
 	// Inquire describes a member that has no usable log. Its other services refuse all calls.
 	Inquire(ctx context.Context, in *InquireRequest, opts ...grpc.CallOption) (*InquireResponse, error)
@@ -973,7 +973,7 @@ func (c *recoveryClient) Admit(ctx context.Context, in *AdmitRequest, opts ...gr
 // All implementations must embed UnimplementedRecoveryServer
 // for forward compatibility.
 //
-// Recovery lets a member without a usable log enter its cluster. Releases 0.1.0 and 0.2.0 lack this service.
+// Recovery lets a member without a usable log enter its cluster.
 type RecoveryServer interface {
 	// Inquire describes a member that has no usable log. Its other services refuse all calls.
 	Inquire(context.Context, *InquireRequest) (*InquireResponse, error)

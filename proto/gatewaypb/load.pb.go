@@ -293,7 +293,7 @@ func (x *LoadReport) GetGatewayLoads() []*GatewayLoad {
 	return nil
 }
 
-// GatewayLoad is the load of one gateway. A release before 0.4.0 reports no connections and no watchers.
+// GatewayLoad is the load of one gateway.
 type GatewayLoad struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -303,11 +303,11 @@ type GatewayLoad struct {
 	Requests float64 `protobuf:"fixed64,4,opt,name=requests,proto3" json:"requests,omitempty"`
 	Bytes    float64 `protobuf:"fixed64,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Events   float64 `protobuf:"fixed64,6,opt,name=events,proto3" json:"events,omitempty"`
-	// Cache is absent if the gateway has no cache, or runs release 0.4.0 or older.
+	// Cache is absent if the gateway has no cache.
 	Cache *CacheLoad `protobuf:"bytes,7,opt,name=cache,proto3" json:"cache,omitempty"`
-	// Latency is that of the last few seconds. Release 0.5.0 and older report none.
+	// Latency is that of the last few seconds.
 	Latency *Latency `protobuf:"bytes,8,opt,name=latency,proto3" json:"latency,omitempty"`
-	// Store_reads is the rate of the reads that the gateway passes to a store. Releases up to 0.7.0 send 0.
+	// Store_reads is the rate of the reads that the gateway passes to a store.
 	StoreReads    float64 `protobuf:"fixed64,9,opt,name=store_reads,json=storeReads,proto3" json:"store_reads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -413,7 +413,7 @@ type Latency struct {
 	ReadSeconds  float64                `protobuf:"fixed64,2,opt,name=read_seconds,json=readSeconds,proto3" json:"read_seconds,omitempty"`
 	Writes       int64                  `protobuf:"varint,3,opt,name=writes,proto3" json:"writes,omitempty"`
 	WriteSeconds float64                `protobuf:"fixed64,4,opt,name=write_seconds,json=writeSeconds,proto3" json:"write_seconds,omitempty"`
-	// Bucket n of these histograms ends at 2^(n/4) microseconds. Release 0.6.0 reports none.
+	// Bucket n of these histograms ends at 2^(n/4) microseconds.
 	ReadBuckets   []int64 `protobuf:"varint,5,rep,packed,name=read_buckets,json=readBuckets,proto3" json:"read_buckets,omitempty"`
 	WriteBuckets  []int64 `protobuf:"varint,6,rep,packed,name=write_buckets,json=writeBuckets,proto3" json:"write_buckets,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -244,7 +244,7 @@ type TimeToLiveResponse struct {
 	RemainingMs []int64 `protobuf:"varint,1,rep,packed,name=remaining_ms,json=remainingMs,proto3" json:"remaining_ms,omitempty"`
 	// Granted seconds, one per id; 0 when the lease does not exist.
 	Granted []int64 `protobuf:"varint,2,rep,packed,name=granted,proto3" json:"granted,omitempty"`
-	// Revision and raft_term are at or after a read index of this request. Releases up to 0.6.0 send 0.
+	// Revision and raft_term are at or after a read index of this request.
 	Revision      int64  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	RaftTerm      uint64 `protobuf:"varint,4,opt,name=raft_term,json=raftTerm,proto3" json:"raft_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -391,7 +391,7 @@ func (x *ListResponse) GetIds() []int64 {
 
 type GetStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
+	// With_certificates requests Status.certificates.
 	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -449,15 +449,15 @@ type Status struct {
 	StoreLost bool `protobuf:"varint,8,opt,name=store_lost,json=storeLost,proto3" json:"store_lost,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
 	Certificates map[string]int64 `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Store_address is the value of --store, sent with the certificates. Releases up to 0.6.0 send neither this field nor the next.
+	// Store_address is the value of --store, sent with the certificates.
 	StoreAddress string `protobuf:"bytes,10,opt,name=store_address,json=storeAddress,proto3" json:"store_address,omitempty"`
 	// Duplicated is true while two lessors of this member keep deposing each other.
 	Duplicated bool `protobuf:"varint,11,opt,name=duplicated,proto3" json:"duplicated,omitempty"`
 	// Leaderless is true while the lessor does not reach the leader.
 	Leaderless bool `protobuf:"varint,12,opt,name=leaderless,proto3" json:"leaderless,omitempty"`
-	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
+	// Findings says why the ports of the process turn away connections. It is sent with the certificates.
 	Findings []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
-	// Release is that of the process. It is sent with the certificates, since release 0.8.0.
+	// Release is that of the process. It is sent with the certificates.
 	Release       string `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

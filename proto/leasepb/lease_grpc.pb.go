@@ -250,7 +250,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Statuses lets a lessor check the primary without a call for each check. Releases up to 0.3.0 lack this service.
+// Statuses lets a lessor check the primary without a call for each check.
 type StatusesClient interface {
 	// Observe sends the result of Lessor.GetStatus immediately, and then once in each interval.
 	Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Status], error)
@@ -287,7 +287,7 @@ type Statuses_ObserveClient = grpc.ServerStreamingClient[Status]
 // All implementations must embed UnimplementedStatusesServer
 // for forward compatibility.
 //
-// Statuses lets a lessor check the primary without a call for each check. Releases up to 0.3.0 lack this service.
+// Statuses lets a lessor check the primary without a call for each check.
 type StatusesServer interface {
 	// Observe sends the result of Lessor.GetStatus immediately, and then once in each interval.
 	Observe(*ObserveRequest, grpc.ServerStreamingServer[Status]) error

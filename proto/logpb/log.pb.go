@@ -137,7 +137,7 @@ func (x Command_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Command_Kind.Descriptor instead.
 func (Command_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{5, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{4, 0}
 }
 
 // LogID names a position in the log. Two positions are the same history only
@@ -215,7 +215,7 @@ func (x *LogID) GetLeadership() uint64 {
 	return 0
 }
 
-// Lineage describes a log by the leaderships that have written it; see logid.Lineage. Releases up to 0.4.0 send none.
+// Lineage describes a log by the leaderships that have written it; see logid.Lineage.
 type Lineage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// These lists have one element for each leadership, oldest first. An ID is 0 if it is unknown.
@@ -286,7 +286,7 @@ func (x *Lineage) GetLast() uint64 {
 	return 0
 }
 
-// Origin describes the data that precedes the first entry of a log; see logid.Origin. Releases up to 0.5.0 send none.
+// Origin describes the data that precedes the first entry of a log; see logid.Origin.
 type Origin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Epoch         uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
@@ -339,60 +339,6 @@ func (x *Origin) GetSeed() uint64 {
 	return 0
 }
 
-// Fingerprint identifies a log entry by a checksum. Only release 0.4.0 uses it.
-type Fingerprint struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	At    *LogID                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	// Sum is the result of logid.Sum for the payload.
-	Sum           uint32 `protobuf:"fixed32,2,opt,name=sum,proto3" json:"sum,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Fingerprint) Reset() {
-	*x = Fingerprint{}
-	mi := &file_logpb_log_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Fingerprint) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Fingerprint) ProtoMessage() {}
-
-func (x *Fingerprint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Fingerprint.ProtoReflect.Descriptor instead.
-func (*Fingerprint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *Fingerprint) GetAt() *LogID {
-	if x != nil {
-		return x.At
-	}
-	return nil
-}
-
-func (x *Fingerprint) GetSum() uint32 {
-	if x != nil {
-		return x.Sum
-	}
-	return 0
-}
-
 // Batch is the payload of one log entry: consecutive commands of one session.
 // Command i has sequence number first_seq + i.
 type Batch struct {
@@ -416,7 +362,7 @@ type Batch struct {
 
 func (x *Batch) Reset() {
 	*x = Batch{}
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -428,7 +374,7 @@ func (x *Batch) String() string {
 func (*Batch) ProtoMessage() {}
 
 func (x *Batch) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[4]
+	mi := &file_logpb_log_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -441,7 +387,7 @@ func (x *Batch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Batch.ProtoReflect.Descriptor instead.
 func (*Batch) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{4}
+	return file_logpb_log_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Batch) GetSession() uint64 {
@@ -507,7 +453,7 @@ type Command struct {
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +465,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[5]
+	mi := &file_logpb_log_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +478,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{5}
+	return file_logpb_log_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Command) GetKind() Command_Kind {
@@ -584,7 +530,7 @@ type AuthChange struct {
 
 func (x *AuthChange) Reset() {
 	*x = AuthChange{}
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -596,7 +542,7 @@ func (x *AuthChange) String() string {
 func (*AuthChange) ProtoMessage() {}
 
 func (x *AuthChange) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[6]
+	mi := &file_logpb_log_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -609,7 +555,7 @@ func (x *AuthChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthChange.ProtoReflect.Descriptor instead.
 func (*AuthChange) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{6}
+	return file_logpb_log_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AuthChange) GetRequest() []byte {
@@ -637,8 +583,7 @@ type AuthState struct {
 	Users    []*AuthUser `protobuf:"bytes,5,rep,name=users,proto3" json:"users,omitempty"`
 	// Roles are encoded authpb.Role.
 	Roles [][]byte `protobuf:"bytes,6,rep,name=roles,proto3" json:"roles,omitempty"`
-	// Accepts_changes is true in the request of a caller that can apply changes to its copy. Releases up to 0.4.0
-	// ignore it.
+	// Accepts_changes is true in the request of a caller that can apply changes to its copy.
 	AcceptsChanges bool `protobuf:"varint,7,opt,name=accepts_changes,json=acceptsChanges,proto3" json:"accepts_changes,omitempty"`
 	// Changes replace users and roles in the response to such a request. They lead from the caller's version to this one.
 	Changes       []*AuthChange `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`
@@ -648,7 +593,7 @@ type AuthState struct {
 
 func (x *AuthState) Reset() {
 	*x = AuthState{}
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +605,7 @@ func (x *AuthState) String() string {
 func (*AuthState) ProtoMessage() {}
 
 func (x *AuthState) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[7]
+	mi := &file_logpb_log_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +618,7 @@ func (x *AuthState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthState.ProtoReflect.Descriptor instead.
 func (*AuthState) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{7}
+	return file_logpb_log_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AuthState) GetEnabled() bool {
@@ -745,7 +690,7 @@ type AuthUser struct {
 
 func (x *AuthUser) Reset() {
 	*x = AuthUser{}
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -757,7 +702,7 @@ func (x *AuthUser) String() string {
 func (*AuthUser) ProtoMessage() {}
 
 func (x *AuthUser) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[8]
+	mi := &file_logpb_log_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -770,7 +715,7 @@ func (x *AuthUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthUser.ProtoReflect.Descriptor instead.
 func (*AuthUser) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{8}
+	return file_logpb_log_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AuthUser) GetUser() []byte {
@@ -802,7 +747,7 @@ type SessionOpen struct {
 
 func (x *SessionOpen) Reset() {
 	*x = SessionOpen{}
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -814,7 +759,7 @@ func (x *SessionOpen) String() string {
 func (*SessionOpen) ProtoMessage() {}
 
 func (x *SessionOpen) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[9]
+	mi := &file_logpb_log_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -827,7 +772,7 @@ func (x *SessionOpen) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpen.ProtoReflect.Descriptor instead.
 func (*SessionOpen) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{9}
+	return file_logpb_log_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SessionOpen) GetNonce() []byte {
@@ -863,13 +808,12 @@ type Gateway struct {
 	Pinned bool `protobuf:"varint,7,opt,name=pinned,proto3" json:"pinned,omitempty"`
 	// Fallback marks a member's own gateway whose URLs give way to those of separate gateways in member lists.
 	Fallback bool `protobuf:"varint,8,opt,name=fallback,proto3" json:"fallback,omitempty"`
-	// Separate marks a gateway that is not part of a member. Releases before 0.4.0 do not set it.
+	// Separate marks a gateway that is not part of a member.
 	Separate bool `protobuf:"varint,9,opt,name=separate,proto3" json:"separate,omitempty"`
 	// Settings has the values that clients can notice, by the names of gatewayd's flags. A long value is abbreviated.
-	// Release 0.4.0 and older set none, and their stores keep the field.
 	Settings map[string]string `protobuf:"bytes,10,rep,name=settings,proto3" json:"settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Auth_term is the time in nanoseconds for which the gateway may trust its copy of users and roles, or 0 for the
-	// default. Release 0.4.0 and older do not set it, and acknowledge a change of users or roles after the default.
+	// default.
 	AuthTerm      *int64 `protobuf:"varint,11,opt,name=auth_term,json=authTerm,proto3,oneof" json:"auth_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -877,7 +821,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -889,7 +833,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[10]
+	mi := &file_logpb_log_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -902,7 +846,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{10}
+	return file_logpb_log_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Gateway) GetName() string {
@@ -994,7 +938,7 @@ type LeaseFence struct {
 
 func (x *LeaseFence) Reset() {
 	*x = LeaseFence{}
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +950,7 @@ func (x *LeaseFence) String() string {
 func (*LeaseFence) ProtoMessage() {}
 
 func (x *LeaseFence) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[11]
+	mi := &file_logpb_log_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +963,7 @@ func (x *LeaseFence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseFence.ProtoReflect.Descriptor instead.
 func (*LeaseFence) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{11}
+	return file_logpb_log_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeaseFence) GetId() int64 {
@@ -1049,7 +993,7 @@ type LeaseExpire struct {
 
 func (x *LeaseExpire) Reset() {
 	*x = LeaseExpire{}
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1005,7 @@ func (x *LeaseExpire) String() string {
 func (*LeaseExpire) ProtoMessage() {}
 
 func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[12]
+	mi := &file_logpb_log_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1018,7 @@ func (x *LeaseExpire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseExpire.ProtoReflect.Descriptor instead.
 func (*LeaseExpire) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{12}
+	return file_logpb_log_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LeaseExpire) GetClaim() uint64 {
@@ -1103,7 +1047,7 @@ type LeaseCheckpoint struct {
 
 func (x *LeaseCheckpoint) Reset() {
 	*x = LeaseCheckpoint{}
-	mi := &file_logpb_log_proto_msgTypes[13]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1059,7 @@ func (x *LeaseCheckpoint) String() string {
 func (*LeaseCheckpoint) ProtoMessage() {}
 
 func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[13]
+	mi := &file_logpb_log_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1072,7 @@ func (x *LeaseCheckpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{13}
+	return file_logpb_log_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LeaseCheckpoint) GetClaim() uint64 {
@@ -1159,7 +1103,7 @@ type LessorClaim struct {
 
 func (x *LessorClaim) Reset() {
 	*x = LessorClaim{}
-	mi := &file_logpb_log_proto_msgTypes[14]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1115,7 @@ func (x *LessorClaim) String() string {
 func (*LessorClaim) ProtoMessage() {}
 
 func (x *LessorClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[14]
+	mi := &file_logpb_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1128,7 @@ func (x *LessorClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LessorClaim.ProtoReflect.Descriptor instead.
 func (*LessorClaim) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{14}
+	return file_logpb_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LessorClaim) GetMember() uint64 {
@@ -1212,7 +1156,7 @@ type LeaseCheckpoint_Remaining struct {
 
 func (x *LeaseCheckpoint_Remaining) Reset() {
 	*x = LeaseCheckpoint_Remaining{}
-	mi := &file_logpb_log_proto_msgTypes[16]
+	mi := &file_logpb_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1224,7 +1168,7 @@ func (x *LeaseCheckpoint_Remaining) String() string {
 func (*LeaseCheckpoint_Remaining) ProtoMessage() {}
 
 func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
-	mi := &file_logpb_log_proto_msgTypes[16]
+	mi := &file_logpb_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1237,7 +1181,7 @@ func (x *LeaseCheckpoint_Remaining) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseCheckpoint_Remaining.ProtoReflect.Descriptor instead.
 func (*LeaseCheckpoint_Remaining) Descriptor() ([]byte, []int) {
-	return file_logpb_log_proto_rawDescGZIP(), []int{13, 0}
+	return file_logpb_log_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *LeaseCheckpoint_Remaining) GetLease() *LeaseFence {
@@ -1273,10 +1217,7 @@ const file_logpb_log_proto_rawDesc = "" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\"2\n" +
 	"\x06Origin\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
-	"\x04seed\x18\x02 \x01(\x06R\x04seed\"F\n" +
-	"\vFingerprint\x12%\n" +
-	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\aR\x03sum\"\xbf\x01\n" +
+	"\x04seed\x18\x02 \x01(\x06R\x04seed\"\xbf\x01\n" +
 	"\x05Batch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1b\n" +
 	"\tfirst_seq\x18\x02 \x01(\x04R\bfirstSeq\x12\x14\n" +
@@ -1389,42 +1330,40 @@ func file_logpb_log_proto_rawDescGZIP() []byte {
 }
 
 var file_logpb_log_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_logpb_log_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_logpb_log_proto_goTypes = []any{
 	(Command_Kind)(0),                 // 0: quartet.log.v1.Command.Kind
 	(*LogID)(nil),                     // 1: quartet.log.v1.LogID
 	(*Lineage)(nil),                   // 2: quartet.log.v1.Lineage
 	(*Origin)(nil),                    // 3: quartet.log.v1.Origin
-	(*Fingerprint)(nil),               // 4: quartet.log.v1.Fingerprint
-	(*Batch)(nil),                     // 5: quartet.log.v1.Batch
-	(*Command)(nil),                   // 6: quartet.log.v1.Command
-	(*AuthChange)(nil),                // 7: quartet.log.v1.AuthChange
-	(*AuthState)(nil),                 // 8: quartet.log.v1.AuthState
-	(*AuthUser)(nil),                  // 9: quartet.log.v1.AuthUser
-	(*SessionOpen)(nil),               // 10: quartet.log.v1.SessionOpen
-	(*Gateway)(nil),                   // 11: quartet.log.v1.Gateway
-	(*LeaseFence)(nil),                // 12: quartet.log.v1.LeaseFence
-	(*LeaseExpire)(nil),               // 13: quartet.log.v1.LeaseExpire
-	(*LeaseCheckpoint)(nil),           // 14: quartet.log.v1.LeaseCheckpoint
-	(*LessorClaim)(nil),               // 15: quartet.log.v1.LessorClaim
-	nil,                               // 16: quartet.log.v1.Gateway.SettingsEntry
-	(*LeaseCheckpoint_Remaining)(nil), // 17: quartet.log.v1.LeaseCheckpoint.Remaining
+	(*Batch)(nil),                     // 4: quartet.log.v1.Batch
+	(*Command)(nil),                   // 5: quartet.log.v1.Command
+	(*AuthChange)(nil),                // 6: quartet.log.v1.AuthChange
+	(*AuthState)(nil),                 // 7: quartet.log.v1.AuthState
+	(*AuthUser)(nil),                  // 8: quartet.log.v1.AuthUser
+	(*SessionOpen)(nil),               // 9: quartet.log.v1.SessionOpen
+	(*Gateway)(nil),                   // 10: quartet.log.v1.Gateway
+	(*LeaseFence)(nil),                // 11: quartet.log.v1.LeaseFence
+	(*LeaseExpire)(nil),               // 12: quartet.log.v1.LeaseExpire
+	(*LeaseCheckpoint)(nil),           // 13: quartet.log.v1.LeaseCheckpoint
+	(*LessorClaim)(nil),               // 14: quartet.log.v1.LessorClaim
+	nil,                               // 15: quartet.log.v1.Gateway.SettingsEntry
+	(*LeaseCheckpoint_Remaining)(nil), // 16: quartet.log.v1.LeaseCheckpoint.Remaining
 }
 var file_logpb_log_proto_depIdxs = []int32{
-	1,  // 0: quartet.log.v1.Fingerprint.at:type_name -> quartet.log.v1.LogID
-	6,  // 1: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
-	0,  // 2: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
-	9,  // 3: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
-	7,  // 4: quartet.log.v1.AuthState.changes:type_name -> quartet.log.v1.AuthChange
-	16, // 5: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
-	12, // 6: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
-	17, // 7: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
-	12, // 8: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	5,  // 0: quartet.log.v1.Batch.commands:type_name -> quartet.log.v1.Command
+	0,  // 1: quartet.log.v1.Command.kind:type_name -> quartet.log.v1.Command.Kind
+	8,  // 2: quartet.log.v1.AuthState.users:type_name -> quartet.log.v1.AuthUser
+	6,  // 3: quartet.log.v1.AuthState.changes:type_name -> quartet.log.v1.AuthChange
+	15, // 4: quartet.log.v1.Gateway.settings:type_name -> quartet.log.v1.Gateway.SettingsEntry
+	11, // 5: quartet.log.v1.LeaseExpire.leases:type_name -> quartet.log.v1.LeaseFence
+	16, // 6: quartet.log.v1.LeaseCheckpoint.leases:type_name -> quartet.log.v1.LeaseCheckpoint.Remaining
+	11, // 7: quartet.log.v1.LeaseCheckpoint.Remaining.lease:type_name -> quartet.log.v1.LeaseFence
+	8,  // [8:8] is the sub-list for method output_type
+	8,  // [8:8] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_logpb_log_proto_init() }
@@ -1432,14 +1371,14 @@ func file_logpb_log_proto_init() {
 	if File_logpb_log_proto != nil {
 		return
 	}
-	file_logpb_log_proto_msgTypes[10].OneofWrappers = []any{}
+	file_logpb_log_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_logpb_log_proto_rawDesc), len(file_logpb_log_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

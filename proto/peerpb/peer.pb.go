@@ -171,7 +171,6 @@ type Report struct {
 	// itself listed.
 	Self *consensuspb.Member `protobuf:"bytes,7,opt,name=self,proto3" json:"self,omitempty"`
 	// Acknowledged holds triples: a member ID, and the index and term of a committed entry that it has had on disk.
-	// Releases 0.1.0 and 0.2.0 do not send it.
 	Acknowledged []uint64 `protobuf:"fixed64,13,rep,packed,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	// Slowest_write is the longest recent write to the member's log, in nanoseconds.
 	SlowestWrite int64 `protobuf:"varint,14,opt,name=slowest_write,json=slowestWrite,proto3" json:"slowest_write,omitempty"`
@@ -180,13 +179,11 @@ type Report struct {
 	// Flapping_for is for how many nanoseconds a closed connection must start no election, because the
 	// member has outlived the loss of its connections.
 	FlappingFor int64 `protobuf:"varint,16,opt,name=flapping_for,json=flappingFor,proto3" json:"flapping_for,omitempty"`
-	// Committed is the last entry that the member knows to be committed. Releases before 0.4.0 omit it.
+	// Committed is the last entry that the member knows to be committed.
 	Committed *logpb.LogID `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
-	// Only release 0.4.0 uses newest.
-	Newest []*logpb.Fingerprint `protobuf:"bytes,18,rep,name=newest,proto3" json:"newest,omitempty"`
 	// Lineage describes the member's whole log. It is set in the first message of a stream, and in the first after a change.
 	Lineage       *logpb.Lineage `protobuf:"bytes,19,opt,name=lineage,proto3" json:"lineage,omitempty"`
-	LogRoom       uint64         `protobuf:"varint,20,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // in bytes; 0 if the log's disk is nearly full, and in releases up to 0.6.0
+	LogRoom       uint64         `protobuf:"varint,20,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // in bytes; 0 if the log's disk is nearly full
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -340,13 +337,6 @@ func (x *Report) GetCommitted() *logpb.LogID {
 	return nil
 }
 
-func (x *Report) GetNewest() []*logpb.Fingerprint {
-	if x != nil {
-		return x.Newest
-	}
-	return nil
-}
-
 func (x *Report) GetLineage() *logpb.Lineage {
 	if x != nil {
 		return x.Lineage
@@ -412,7 +402,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
 	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
-	"\x04seed\x18\t \x01(\x04R\x04seed\"\xb5\x05\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\x86\x05\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
@@ -431,10 +421,9 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\rslowest_write\x18\x0e \x01(\x03R\fslowestWrite\x12\x1a\n" +
 	"\bpriority\x18\x0f \x01(\rR\bpriority\x12!\n" +
 	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x123\n" +
-	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x123\n" +
-	"\x06newest\x18\x12 \x03(\v2\x1b.quartet.log.v1.FingerprintR\x06newest\x121\n" +
+	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x121\n" +
 	"\alineage\x18\x13 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12\x19\n" +
-	"\blog_room\x18\x14 \x01(\x04R\alogRoom\"\x0e\n" +
+	"\blog_room\x18\x14 \x01(\x04R\alogRoomJ\x04\b\x12\x10\x13\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"
@@ -458,22 +447,20 @@ var file_peerpb_peer_proto_goTypes = []any{
 	(*SendResponse)(nil),       // 2: quartet.peer.v1.SendResponse
 	(*consensuspb.Member)(nil), // 3: quartet.consensus.v1.Member
 	(*logpb.LogID)(nil),        // 4: quartet.log.v1.LogID
-	(*logpb.Fingerprint)(nil),  // 5: quartet.log.v1.Fingerprint
-	(*logpb.Lineage)(nil),      // 6: quartet.log.v1.Lineage
+	(*logpb.Lineage)(nil),      // 5: quartet.log.v1.Lineage
 }
 var file_peerpb_peer_proto_depIdxs = []int32{
 	1, // 0: quartet.peer.v1.Messages.report:type_name -> quartet.peer.v1.Report
 	3, // 1: quartet.peer.v1.Report.self:type_name -> quartet.consensus.v1.Member
 	4, // 2: quartet.peer.v1.Report.committed:type_name -> quartet.log.v1.LogID
-	5, // 3: quartet.peer.v1.Report.newest:type_name -> quartet.log.v1.Fingerprint
-	6, // 4: quartet.peer.v1.Report.lineage:type_name -> quartet.log.v1.Lineage
-	0, // 5: quartet.peer.v1.Peer.Send:input_type -> quartet.peer.v1.Messages
-	2, // 6: quartet.peer.v1.Peer.Send:output_type -> quartet.peer.v1.SendResponse
-	6, // [6:7] is the sub-list for method output_type
-	5, // [5:6] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 3: quartet.peer.v1.Report.lineage:type_name -> quartet.log.v1.Lineage
+	0, // 4: quartet.peer.v1.Peer.Send:input_type -> quartet.peer.v1.Messages
+	2, // 5: quartet.peer.v1.Peer.Send:output_type -> quartet.peer.v1.SendResponse
+	5, // [5:6] is the sub-list for method output_type
+	4, // [4:5] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_peerpb_peer_proto_init() }

@@ -41,13 +41,13 @@ type GatewayState struct {
 	AgeMs int64 `protobuf:"varint,9,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
 	// Unreachable_nats lists the gateway's NATS servers as host:port while they deliver no batches to it.
 	UnreachableNats string `protobuf:"bytes,10,opt,name=unreachable_nats,json=unreachableNats,proto3" json:"unreachable_nats,omitempty"`
-	// Load is passed to LoadBoard.Post under the gateway's name, and is not kept with the state. Release 0.5.0 keeps it.
+	// Load is added to the load reports under the gateway's name, and is not kept with the state.
 	Load *PostLoadRequest `protobuf:"bytes,11,opt,name=load,proto3" json:"load,omitempty"`
 	// Certificates is like Status.certificates. Only a separate gateway sets it.
 	Certificates map[string]int64 `protobuf:"bytes,12,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Findings is like Status.findings. Only a separate gateway sets it.
 	Findings []*gatewaypb.Finding `protobuf:"bytes,13,rep,name=findings,proto3" json:"findings,omitempty"`
-	// Release is that of the gateway. Releases up to 0.7.0 send neither this field nor the next.
+	// Release is that of the gateway.
 	Release string `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
 	// Nats lists the gateway's NATS servers as host:port. It is empty if the gateway reads the change feed from a store.
 	Nats          string `protobuf:"bytes,15,opt,name=nats,proto3" json:"nats,omitempty"`
@@ -193,7 +193,7 @@ func (x *GatewayState) GetNats() string {
 type ReportStateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Registrations is the sum of the lease IDs of the registered gateways, modulo 2^64. A gateway takes a new random ID when
-	// it starts or rebinds. The field is absent while the store does not serve, and in release 0.5.0.
+	// it starts or rebinds. The field is absent while the store does not serve.
 	Registrations *uint64 `protobuf:"fixed64,1,opt,name=registrations,proto3,oneof" json:"registrations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -238,7 +238,7 @@ func (x *ReportStateResponse) GetRegistrations() uint64 {
 
 type StatesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With_loads requests the field loads. Release 0.5.0 ignores it.
+	// With_loads requests the field loads.
 	WithLoads     bool `protobuf:"varint,1,opt,name=with_loads,json=withLoads,proto3" json:"with_loads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

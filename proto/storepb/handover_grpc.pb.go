@@ -30,7 +30,6 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Handover passes between gateways what they need to move the streams of clients. A store keeps it only in memory.
-// Releases up to 0.4.0 lack this service.
 type HandoverClient interface {
 	// Report replaces the state of one gateway.
 	Report(ctx context.Context, in *GatewayState, opts ...grpc.CallOption) (*ReportStateResponse, error)
@@ -96,7 +95,6 @@ func (c *handoverClient) FindNote(ctx context.Context, in *FindNoteRequest, opts
 // for forward compatibility.
 //
 // Handover passes between gateways what they need to move the streams of clients. A store keeps it only in memory.
-// Releases up to 0.4.0 lack this service.
 type HandoverServer interface {
 	// Report replaces the state of one gateway.
 	Report(context.Context, *GatewayState) (*ReportStateResponse, error)

@@ -92,78 +92,6 @@ func (x *PostLoadRequest) GetTtlSeconds() uint32 {
 	return 0
 }
 
-type PostLoadResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *PostLoadResponse) Reset() {
-	*x = PostLoadResponse{}
-	mi := &file_storepb_loadboard_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *PostLoadResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*PostLoadResponse) ProtoMessage() {}
-
-func (x *PostLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_loadboard_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use PostLoadResponse.ProtoReflect.Descriptor instead.
-func (*PostLoadResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_loadboard_proto_rawDescGZIP(), []int{1}
-}
-
-type ListLoadRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListLoadRequest) Reset() {
-	*x = ListLoadRequest{}
-	mi := &file_storepb_loadboard_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListLoadRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListLoadRequest) ProtoMessage() {}
-
-func (x *ListLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_loadboard_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListLoadRequest.ProtoReflect.Descriptor instead.
-func (*ListLoadRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_loadboard_proto_rawDescGZIP(), []int{2}
-}
-
 type ListLoadResponse struct {
 	state         protoimpl.MessageState      `protogen:"open.v1"`
 	Gateways      []*ListLoadResponse_Gateway `protobuf:"bytes,1,rep,name=gateways,proto3" json:"gateways,omitempty"`
@@ -173,7 +101,7 @@ type ListLoadResponse struct {
 
 func (x *ListLoadResponse) Reset() {
 	*x = ListLoadResponse{}
-	mi := &file_storepb_loadboard_proto_msgTypes[3]
+	mi := &file_storepb_loadboard_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -185,7 +113,7 @@ func (x *ListLoadResponse) String() string {
 func (*ListLoadResponse) ProtoMessage() {}
 
 func (x *ListLoadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_loadboard_proto_msgTypes[3]
+	mi := &file_storepb_loadboard_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -198,7 +126,7 @@ func (x *ListLoadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLoadResponse.ProtoReflect.Descriptor instead.
 func (*ListLoadResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_loadboard_proto_rawDescGZIP(), []int{3}
+	return file_storepb_loadboard_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ListLoadResponse) GetGateways() []*ListLoadResponse_Gateway {
@@ -219,7 +147,7 @@ type ListLoadResponse_Gateway struct {
 
 func (x *ListLoadResponse_Gateway) Reset() {
 	*x = ListLoadResponse_Gateway{}
-	mi := &file_storepb_loadboard_proto_msgTypes[4]
+	mi := &file_storepb_loadboard_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -231,7 +159,7 @@ func (x *ListLoadResponse_Gateway) String() string {
 func (*ListLoadResponse_Gateway) ProtoMessage() {}
 
 func (x *ListLoadResponse_Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_loadboard_proto_msgTypes[4]
+	mi := &file_storepb_loadboard_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -244,7 +172,7 @@ func (x *ListLoadResponse_Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLoadResponse_Gateway.ProtoReflect.Descriptor instead.
 func (*ListLoadResponse_Gateway) Descriptor() ([]byte, []int) {
-	return file_storepb_loadboard_proto_rawDescGZIP(), []int{3, 0}
+	return file_storepb_loadboard_proto_rawDescGZIP(), []int{1, 0}
 }
 
 func (x *ListLoadResponse_Gateway) GetName() string {
@@ -271,17 +199,12 @@ const file_storepb_loadboard_proto_rawDesc = "" +
 	"\x06report\x18\x02 \x01(\fR\x06report\x12\x12\n" +
 	"\x04keep\x18\x03 \x01(\rR\x04keep\x12\x1f\n" +
 	"\vttl_seconds\x18\x04 \x01(\rR\n" +
-	"ttlSeconds\"\x12\n" +
-	"\x10PostLoadResponse\"\x11\n" +
-	"\x0fListLoadRequest\"\x93\x01\n" +
+	"ttlSeconds\"\x93\x01\n" +
 	"\x10ListLoadResponse\x12F\n" +
 	"\bgateways\x18\x01 \x03(\v2*.quartet.store.v1.ListLoadResponse.GatewayR\bgateways\x1a7\n" +
 	"\aGateway\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\areports\x18\x02 \x03(\fR\areports2\xa9\x01\n" +
-	"\tLoadBoard\x12M\n" +
-	"\x04Post\x12!.quartet.store.v1.PostLoadRequest\x1a\".quartet.store.v1.PostLoadResponse\x12M\n" +
-	"\x04List\x12!.quartet.store.v1.ListLoadRequest\x1a\".quartet.store.v1.ListLoadResponseB-Z+github.com/quartet-kv/quartet/proto/storepbb\x06proto3"
+	"\areports\x18\x02 \x03(\fR\areportsB-Z+github.com/quartet-kv/quartet/proto/storepbb\x06proto3"
 
 var (
 	file_storepb_loadboard_proto_rawDescOnce sync.Once
@@ -295,22 +218,16 @@ func file_storepb_loadboard_proto_rawDescGZIP() []byte {
 	return file_storepb_loadboard_proto_rawDescData
 }
 
-var file_storepb_loadboard_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_storepb_loadboard_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_storepb_loadboard_proto_goTypes = []any{
 	(*PostLoadRequest)(nil),          // 0: quartet.store.v1.PostLoadRequest
-	(*PostLoadResponse)(nil),         // 1: quartet.store.v1.PostLoadResponse
-	(*ListLoadRequest)(nil),          // 2: quartet.store.v1.ListLoadRequest
-	(*ListLoadResponse)(nil),         // 3: quartet.store.v1.ListLoadResponse
-	(*ListLoadResponse_Gateway)(nil), // 4: quartet.store.v1.ListLoadResponse.Gateway
+	(*ListLoadResponse)(nil),         // 1: quartet.store.v1.ListLoadResponse
+	(*ListLoadResponse_Gateway)(nil), // 2: quartet.store.v1.ListLoadResponse.Gateway
 }
 var file_storepb_loadboard_proto_depIdxs = []int32{
-	4, // 0: quartet.store.v1.ListLoadResponse.gateways:type_name -> quartet.store.v1.ListLoadResponse.Gateway
-	0, // 1: quartet.store.v1.LoadBoard.Post:input_type -> quartet.store.v1.PostLoadRequest
-	2, // 2: quartet.store.v1.LoadBoard.List:input_type -> quartet.store.v1.ListLoadRequest
-	1, // 3: quartet.store.v1.LoadBoard.Post:output_type -> quartet.store.v1.PostLoadResponse
-	3, // 4: quartet.store.v1.LoadBoard.List:output_type -> quartet.store.v1.ListLoadResponse
-	3, // [3:5] is the sub-list for method output_type
-	1, // [1:3] is the sub-list for method input_type
+	2, // 0: quartet.store.v1.ListLoadResponse.gateways:type_name -> quartet.store.v1.ListLoadResponse.Gateway
+	1, // [1:1] is the sub-list for method output_type
+	1, // [1:1] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name
 	1, // [1:1] is the sub-list for extension extendee
 	0, // [0:1] is the sub-list for field type_name
@@ -327,9 +244,9 @@ func file_storepb_loadboard_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_loadboard_proto_rawDesc), len(file_storepb_loadboard_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   3,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   0,
 		},
 		GoTypes:           file_storepb_loadboard_proto_goTypes,
 		DependencyIndexes: file_storepb_loadboard_proto_depIdxs,

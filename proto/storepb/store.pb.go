@@ -193,7 +193,7 @@ func (x PendingChange_Op) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PendingChange_Op.Descriptor instead.
 func (PendingChange_Op) EnumDescriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{16, 0}
+	return file_storepb_store_proto_rawDescGZIP(), []int{15, 0}
 }
 
 type LeaseChange_Op int32
@@ -242,7 +242,7 @@ func (x LeaseChange_Op) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LeaseChange_Op.Descriptor instead.
 func (LeaseChange_Op) EnumDescriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{17, 0}
+	return file_storepb_store_proto_rawDescGZIP(), []int{16, 0}
 }
 
 type OutcomesRequest struct {
@@ -329,7 +329,7 @@ type OutcomeBatch struct {
 	// Slow, in a batch without outcomes, says that the next one takes a while to
 	// be built or to travel, as it would at any store.
 	Slow bool `protobuf:"varint,6,opt,name=slow,proto3" json:"slow,omitempty"`
-	// At is a position that includes the commands of all outcomes. Releases up to 0.4.0 send none.
+	// At is a position that includes the commands of all outcomes.
 	At            *logpb.LogID `protobuf:"bytes,7,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -515,8 +515,8 @@ type ReadBatch struct {
 	MinTerm uint64 `protobuf:"varint,5,opt,name=min_term,json=minTerm,proto3" json:"min_term,omitempty"`
 	// Min_leadership is the ID of the leadership of that entry; 0 if the caller does not know it.
 	MinLeadership uint64 `protobuf:"fixed64,6,opt,name=min_leadership,json=minLeadership,proto3" json:"min_leadership,omitempty"`
-	// Canceled has the IDs of earlier reads whose callers have left. The store may
-	// stop them, and still sends a result for each. Stores up to 0.5.0 ignore it.
+	// Canceled has the IDs of earlier reads whose callers have left. The store may stop them, and still sends a result
+	// for each.
 	Canceled      []uint64 `protobuf:"varint,7,rep,packed,name=canceled,proto3" json:"canceled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -789,7 +789,6 @@ type ReadResult struct {
 	// At is the store's position. It is set only if the body has users and roles, of which the caller keeps a copy.
 	At *logpb.LogID `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`
 	// Over_quota is the store's member ID if the read is of kind ALARMS and the data exceeds the store's quota.
-	// Releases up to 0.4.0 do not set it.
 	OverQuota     uint64 `protobuf:"varint,7,opt,name=over_quota,json=overQuota,proto3" json:"over_quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1112,8 +1111,8 @@ type HistoryRequest struct {
 	PrevKv bool  `protobuf:"varint,5,opt,name=prev_kv,json=prevKv,proto3" json:"prev_kv,omitempty"`
 	// Min_revision: the store waits until it has applied this revision.
 	MinRevision int64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
-	// Retained asks for compacted revisions too, as long as the store has not begun to purge them. It is set for
-	// watchers that were up to date when the change feed skipped these revisions. Releases before 0.4.0 ignore it.
+	// Retained asks for compacted revisions too, as long as the store has not begun to purge them. It is set for watchers
+	// that were up to date when the change feed skipped these revisions.
 	Retained      bool `protobuf:"varint,7,opt,name=retained,proto3" json:"retained,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1273,12 +1272,12 @@ type FollowRequest struct {
 	After *logpb.LogID           `protobuf:"bytes,1,opt,name=after,proto3" json:"after,omitempty"`
 	// Summaries is true if the caller accepts batches whose events are omitted. Otherwise such a batch ends the call.
 	Summaries bool `protobuf:"varint,2,opt,name=summaries,proto3" json:"summaries,omitempty"`
-	// Since and since_revision are the position of a caller that no store can serve from memory. After must be unset.
-	// If the store's log contains since and its history still has the later revisions, the first batch begins at since
-	// and has a summary of the changed keys. Otherwise it is a heartbeat. Releases before 0.6.0 ignore both fields.
+	// Since and since_revision are the position of a caller that no store can serve from memory. After must be unset. If
+	// the store's log contains since and its history still has the later revisions, the first batch begins at since and
+	// has a summary of the changed keys. Otherwise it is a heartbeat.
 	Since         *logpb.LogID `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
 	SinceRevision int64        `protobuf:"varint,4,opt,name=since_revision,json=sinceRevision,proto3" json:"since_revision,omitempty"`
-	// Compression is true if the caller accepts compressed batches. Releases before 0.8.0 ignore it.
+	// Compression is true if the caller accepts compressed batches.
 	Compression   bool `protobuf:"varint,5,opt,name=compression,proto3" json:"compression,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1349,42 +1348,6 @@ func (x *FollowRequest) GetCompression() bool {
 	return false
 }
 
-type LeasesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LeasesRequest) Reset() {
-	*x = LeasesRequest{}
-	mi := &file_storepb_store_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LeasesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LeasesRequest) ProtoMessage() {}
-
-func (x *LeasesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LeasesRequest.ProtoReflect.Descriptor instead.
-func (*LeasesRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{13}
-}
-
 type LeaseFeedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The store reports its position as soon as it has applied this index. Each
@@ -1393,8 +1356,8 @@ type LeaseFeedRequest struct {
 	// The minimum interval in nanoseconds between messages that carry only a
 	// position which was not requested. Only the first request's value is used.
 	PositionInterval int64 `protobuf:"varint,2,opt,name=position_interval,json=positionInterval,proto3" json:"position_interval,omitempty"`
-	// Look_ahead asks the store to report the committed entries that it has not applied yet, until it has caught up
-	// with them. Releases before 0.4.0 ignore it.
+	// Look_ahead asks the store to report the committed entries that it has not applied yet, until it has caught up with
+	// them.
 	LookAhead     bool `protobuf:"varint,3,opt,name=look_ahead,json=lookAhead,proto3" json:"look_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1402,7 +1365,7 @@ type LeaseFeedRequest struct {
 
 func (x *LeaseFeedRequest) Reset() {
 	*x = LeaseFeedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[14]
+	mi := &file_storepb_store_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1414,7 +1377,7 @@ func (x *LeaseFeedRequest) String() string {
 func (*LeaseFeedRequest) ProtoMessage() {}
 
 func (x *LeaseFeedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[14]
+	mi := &file_storepb_store_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1427,7 +1390,7 @@ func (x *LeaseFeedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseFeedRequest.ProtoReflect.Descriptor instead.
 func (*LeaseFeedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{14}
+	return file_storepb_store_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *LeaseFeedRequest) GetWantedIndex() uint64 {
@@ -1473,7 +1436,7 @@ type LeaseChanges struct {
 
 func (x *LeaseChanges) Reset() {
 	*x = LeaseChanges{}
-	mi := &file_storepb_store_proto_msgTypes[15]
+	mi := &file_storepb_store_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1485,7 +1448,7 @@ func (x *LeaseChanges) String() string {
 func (*LeaseChanges) ProtoMessage() {}
 
 func (x *LeaseChanges) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[15]
+	mi := &file_storepb_store_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1498,7 +1461,7 @@ func (x *LeaseChanges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChanges.ProtoReflect.Descriptor instead.
 func (*LeaseChanges) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{15}
+	return file_storepb_store_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LeaseChanges) GetAt() *logpb.LogID {
@@ -1570,7 +1533,7 @@ type PendingChange struct {
 
 func (x *PendingChange) Reset() {
 	*x = PendingChange{}
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1545,7 @@ func (x *PendingChange) String() string {
 func (*PendingChange) ProtoMessage() {}
 
 func (x *PendingChange) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[16]
+	mi := &file_storepb_store_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1558,7 @@ func (x *PendingChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingChange.ProtoReflect.Descriptor instead.
 func (*PendingChange) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{16}
+	return file_storepb_store_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PendingChange) GetOp() PendingChange_Op {
@@ -1634,7 +1597,7 @@ type LeaseChange struct {
 
 func (x *LeaseChange) Reset() {
 	*x = LeaseChange{}
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1609,7 @@ func (x *LeaseChange) String() string {
 func (*LeaseChange) ProtoMessage() {}
 
 func (x *LeaseChange) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[17]
+	mi := &file_storepb_store_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1622,7 @@ func (x *LeaseChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChange.ProtoReflect.Descriptor instead.
 func (*LeaseChange) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{17}
+	return file_storepb_store_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LeaseChange) GetOp() LeaseChange_Op {
@@ -1704,9 +1667,8 @@ type ExportRequest struct {
 	MinIndex uint64 `protobuf:"varint,1,opt,name=min_index,json=minIndex,proto3" json:"min_index,omitempty"`
 	// Resume continues an export that broke off; absent begins one.
 	Resume *ExportResume `protobuf:"bytes,2,opt,name=resume,proto3" json:"resume,omitempty"`
-	// Packed asks for ExportChunk.packed. Releases 0.1.0 and 0.2.0 ignore it.
-	Packed bool `protobuf:"varint,3,opt,name=packed,proto3" json:"packed,omitempty"`
-	// Blocks asks for PackedRows.blocks, and needs packed. Releases up to 0.3.0 ignore it.
+	// Packed and blocks must be true, because a store of release 0.9.0 otherwise sends an older encoding.
+	Packed        bool `protobuf:"varint,3,opt,name=packed,proto3" json:"packed,omitempty"`
 	Blocks        bool `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1714,7 +1676,7 @@ type ExportRequest struct {
 
 func (x *ExportRequest) Reset() {
 	*x = ExportRequest{}
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1726,7 +1688,7 @@ func (x *ExportRequest) String() string {
 func (*ExportRequest) ProtoMessage() {}
 
 func (x *ExportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[18]
+	mi := &file_storepb_store_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1739,7 +1701,7 @@ func (x *ExportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportRequest.ProtoReflect.Descriptor instead.
 func (*ExportRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{18}
+	return file_storepb_store_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExportRequest) GetMinIndex() uint64 {
@@ -1776,11 +1738,8 @@ type ExportResume struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *logpb.LogID           `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Stamp uint64                 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	// Key and row_stamp name the last row received.
-	Key      []byte `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
-	RowStamp uint64 `protobuf:"varint,4,opt,name=row_stamp,json=rowStamp,proto3" json:"row_stamp,omitempty"`
-	Crc      uint32 `protobuf:"varint,5,opt,name=crc,proto3" json:"crc,omitempty"`
-	// Next is PackedRows.next, and replaces key and row_stamp.
+	Crc   uint32                 `protobuf:"varint,5,opt,name=crc,proto3" json:"crc,omitempty"`
+	// Next is PackedRows.next.
 	Next uint64 `protobuf:"varint,6,opt,name=next,proto3" json:"next,omitempty"`
 	// Dictionaries holds the CRC32C of each of the PackedRows.dictionaries.
 	Dictionaries  []uint32 `protobuf:"fixed32,7,rep,packed,name=dictionaries,proto3" json:"dictionaries,omitempty"`
@@ -1790,7 +1749,7 @@ type ExportResume struct {
 
 func (x *ExportResume) Reset() {
 	*x = ExportResume{}
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1802,7 +1761,7 @@ func (x *ExportResume) String() string {
 func (*ExportResume) ProtoMessage() {}
 
 func (x *ExportResume) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[19]
+	mi := &file_storepb_store_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1815,7 +1774,7 @@ func (x *ExportResume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportResume.ProtoReflect.Descriptor instead.
 func (*ExportResume) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{19}
+	return file_storepb_store_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportResume) GetAt() *logpb.LogID {
@@ -1828,20 +1787,6 @@ func (x *ExportResume) GetAt() *logpb.LogID {
 func (x *ExportResume) GetStamp() uint64 {
 	if x != nil {
 		return x.Stamp
-	}
-	return 0
-}
-
-func (x *ExportResume) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *ExportResume) GetRowStamp() uint64 {
-	if x != nil {
-		return x.RowStamp
 	}
 	return 0
 }
@@ -1873,14 +1818,11 @@ type ExportChunk struct {
 	// every chunk.
 	At    *logpb.LogID `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Stamp uint64       `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	// Rows in order of their keys, newest first within one.
-	Rows []*Row `protobuf:"bytes,3,rep,name=rows,proto3" json:"rows,omitempty"`
 	// Crc is the CRC32C of all chunks so far, this one included, but for bytes.
 	Crc  uint32 `protobuf:"varint,4,opt,name=crc,proto3" json:"crc,omitempty"`
 	Last bool   `protobuf:"varint,5,opt,name=last,proto3" json:"last,omitempty"`
 	// Bytes is about what the whole state takes on disk.
-	Bytes int64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// Packed replaces rows, in all chunks of an export or in none.
+	Bytes         int64       `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Packed        *PackedRows `protobuf:"bytes,7,opt,name=packed,proto3" json:"packed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1888,7 +1830,7 @@ type ExportChunk struct {
 
 func (x *ExportChunk) Reset() {
 	*x = ExportChunk{}
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1900,7 +1842,7 @@ func (x *ExportChunk) String() string {
 func (*ExportChunk) ProtoMessage() {}
 
 func (x *ExportChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[20]
+	mi := &file_storepb_store_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1913,7 +1855,7 @@ func (x *ExportChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportChunk.ProtoReflect.Descriptor instead.
 func (*ExportChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{20}
+	return file_storepb_store_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExportChunk) GetAt() *logpb.LogID {
@@ -1928,13 +1870,6 @@ func (x *ExportChunk) GetStamp() uint64 {
 		return x.Stamp
 	}
 	return 0
-}
-
-func (x *ExportChunk) GetRows() []*Row {
-	if x != nil {
-		return x.Rows
-	}
-	return nil
 }
 
 func (x *ExportChunk) GetCrc() uint32 {
@@ -1968,14 +1903,13 @@ func (x *ExportChunk) GetPacked() *PackedRows {
 // PackedRows are rows in the order of the sender's segments.
 type PackedRows struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Data holds for each row the stamp, the key's length, the key, the value's length and the value.
-	// The numbers are varints.
+	// Data holds blocks of data format 3.
 	Data []byte `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
 	// Compressed is true if data is an S2 block.
 	Compressed bool `protobuf:"varint,2,opt,name=compressed,proto3" json:"compressed,omitempty"`
 	// Next is the sender's sequence number at which the export continues.
 	Next uint64 `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
-	// Blocks is true if data holds blocks of data format 3 instead, in all chunks of an export or in none.
+	// Blocks is always true.
 	Blocks bool `protobuf:"varint,4,opt,name=blocks,proto3" json:"blocks,omitempty"`
 	// Dictionaries are all compression dictionaries that the blocks of the export use. Only the first chunk has them.
 	Dictionaries  [][]byte `protobuf:"bytes,5,rep,name=dictionaries,proto3" json:"dictionaries,omitempty"`
@@ -1985,7 +1919,7 @@ type PackedRows struct {
 
 func (x *PackedRows) Reset() {
 	*x = PackedRows{}
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1997,7 +1931,7 @@ func (x *PackedRows) String() string {
 func (*PackedRows) ProtoMessage() {}
 
 func (x *PackedRows) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[21]
+	mi := &file_storepb_store_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2010,7 +1944,7 @@ func (x *PackedRows) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackedRows.ProtoReflect.Descriptor instead.
 func (*PackedRows) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{21}
+	return file_storepb_store_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PackedRows) GetData() []byte {
@@ -2056,7 +1990,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2068,7 +2002,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[22]
+	mi := &file_storepb_store_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2081,7 +2015,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{22}
+	return file_storepb_store_proto_rawDescGZIP(), []int{21}
 }
 
 type SnapshotChunk struct {
@@ -2095,7 +2029,7 @@ type SnapshotChunk struct {
 
 func (x *SnapshotChunk) Reset() {
 	*x = SnapshotChunk{}
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2107,7 +2041,7 @@ func (x *SnapshotChunk) String() string {
 func (*SnapshotChunk) ProtoMessage() {}
 
 func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[23]
+	mi := &file_storepb_store_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2120,7 +2054,7 @@ func (x *SnapshotChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunk.ProtoReflect.Descriptor instead.
 func (*SnapshotChunk) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{23}
+	return file_storepb_store_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SnapshotChunk) GetBlob() []byte {
@@ -2137,78 +2071,18 @@ func (x *SnapshotChunk) GetRemaining() uint64 {
 	return 0
 }
 
-type Row struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Stamp         uint64                 `protobuf:"varint,2,opt,name=stamp,proto3" json:"stamp,omitempty"`
-	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Row) Reset() {
-	*x = Row{}
-	mi := &file_storepb_store_proto_msgTypes[24]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Row) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Row) ProtoMessage() {}
-
-func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[24]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Row.ProtoReflect.Descriptor instead.
-func (*Row) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{24}
-}
-
-func (x *Row) GetKey() []byte {
-	if x != nil {
-		return x.Key
-	}
-	return nil
-}
-
-func (x *Row) GetStamp() uint64 {
-	if x != nil {
-		return x.Stamp
-	}
-	return 0
-}
-
-func (x *Row) GetValue() []byte {
-	if x != nil {
-		return x.Value
-	}
-	return nil
-}
-
 type GetStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// With_certificates requests Status.certificates. Releases up to 0.5.0 ignore it.
+	// With_certificates requests Status.certificates.
 	WithCertificates bool `protobuf:"varint,1,opt,name=with_certificates,json=withCertificates,proto3" json:"with_certificates,omitempty"`
-	WithoutDiskBytes bool `protobuf:"varint,2,opt,name=without_disk_bytes,json=withoutDiskBytes,proto3" json:"without_disk_bytes,omitempty"` // omits Status.disk_bytes, which needs file system calls; releases up to 0.6.0 ignore it
+	WithoutDiskBytes bool `protobuf:"varint,2,opt,name=without_disk_bytes,json=withoutDiskBytes,proto3" json:"without_disk_bytes,omitempty"` // omits Status.disk_bytes, which needs file system calls
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2094,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[25]
+	mi := &file_storepb_store_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2107,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{25}
+	return file_storepb_store_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetStatusRequest) GetWithCertificates() bool {
@@ -2292,8 +2166,6 @@ type Status struct {
 	Scrubbing bool `protobuf:"varint,25,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
 	// Scrubbed is the Unix time of the last complete scrub; 0 if there was none since the start.
 	Scrubbed int64 `protobuf:"varint,26,opt,name=scrubbed,proto3" json:"scrubbed,omitempty"`
-	// Copy_bytes estimates the disk space that a copy of this store needs. Releases 0.1.0 and 0.2.0 send 0.
-	CopyBytes int64 `protobuf:"varint,27,opt,name=copy_bytes,json=copyBytes,proto3" json:"copy_bytes,omitempty"`
 	// Waiting is why a store that serves nothing cannot continue its recovery at the moment.
 	Waiting string `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Transfer describes the state transfer that the store receives, with its progress.
@@ -2306,7 +2178,7 @@ type Status struct {
 	Repairs []*Repair `protobuf:"bytes,32,rep,name=repairs,proto3" json:"repairs,omitempty"`
 	// Kept lists the directories of replaced stores that only an operator may remove.
 	Kept []string `protobuf:"bytes,33,rep,name=kept,proto3" json:"kept,omitempty"`
-	// Packed_copy_bytes is copy_bytes for a packed export. It is 0 if the store cannot send one.
+	// Packed_copy_bytes estimates the disk space that a copy of this store needs.
 	PackedCopyBytes int64 `protobuf:"varint,34,opt,name=packed_copy_bytes,json=packedCopyBytes,proto3" json:"packed_copy_bytes,omitempty"`
 	// Unconfirmed is that of Heartbeat.
 	Unconfirmed bool `protobuf:"varint,35,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
@@ -2314,15 +2186,15 @@ type Status struct {
 	Lineage *logpb.Lineage `protobuf:"bytes,36,opt,name=lineage,proto3" json:"lineage,omitempty"`
 	// Origin is that of the store's data.
 	Origin *logpb.Origin `protobuf:"bytes,37,opt,name=origin,proto3" json:"origin,omitempty"`
-	// Chain is the chained hash of all commands up to applied. Releases up to 0.5.0 send 0.
+	// Chain is the chained hash of all commands up to applied.
 	Chain uint64 `protobuf:"fixed64,38,opt,name=chain,proto3" json:"chain,omitempty"`
 	// Certificates has the Unix time at which each certificate of the process expires, by file or server.
 	Certificates map[string]int64 `protobuf:"bytes,39,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Disk_low is true if the free space is near --disk-reserve-bytes. It is sent with the certificates.
 	DiskLow bool `protobuf:"varint,40,opt,name=disk_low,json=diskLow,proto3" json:"disk_low,omitempty"`
-	// Findings says why the ports of the process turn away connections. It is sent with the certificates, since release 0.8.0.
+	// Findings says why the ports of the process turn away connections. It is sent with the certificates.
 	Findings []*gatewaypb.Finding `protobuf:"bytes,41,rep,name=findings,proto3" json:"findings,omitempty"`
-	// Release is that of the process. It is sent with the certificates, since release 0.8.0.
+	// Release is that of the process. It is sent with the certificates.
 	Release       string `protobuf:"bytes,42,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2330,7 +2202,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2342,7 +2214,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[26]
+	mi := &file_storepb_store_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2355,7 +2227,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{26}
+	return file_storepb_store_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Status) GetClusterId() uint64 {
@@ -2540,13 +2412,6 @@ func (x *Status) GetScrubbed() int64 {
 	return 0
 }
 
-func (x *Status) GetCopyBytes() int64 {
-	if x != nil {
-		return x.CopyBytes
-	}
-	return 0
-}
-
 func (x *Status) GetWaiting() string {
 	if x != nil {
 		return x.Waiting
@@ -2664,7 +2529,7 @@ type Repair struct {
 
 func (x *Repair) Reset() {
 	*x = Repair{}
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2676,7 +2541,7 @@ func (x *Repair) String() string {
 func (*Repair) ProtoMessage() {}
 
 func (x *Repair) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[27]
+	mi := &file_storepb_store_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2689,7 +2554,7 @@ func (x *Repair) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Repair.ProtoReflect.Descriptor instead.
 func (*Repair) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{27}
+	return file_storepb_store_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Repair) GetTime() int64 {
@@ -2717,7 +2582,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2729,7 +2594,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[28]
+	mi := &file_storepb_store_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2742,7 +2607,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{28}
+	return file_storepb_store_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -2766,8 +2631,7 @@ type HashRequest struct {
 	// Chain_only asks for the chained hash alone, which costs one look-up.
 	ChainOnly bool `protobuf:"varint,2,opt,name=chain_only,json=chainOnly,proto3" json:"chain_only,omitempty"`
 	// Before_compaction applies if revision is the compact revision. The response then has the hash
-	// and the compact revision from before that compaction. Stores do not set it when they compare
-	// each other, because release 0.1.0 ignores it.
+	// and the compact revision from before that compaction.
 	BeforeCompaction bool `protobuf:"varint,3,opt,name=before_compaction,json=beforeCompaction,proto3" json:"before_compaction,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -2775,7 +2639,7 @@ type HashRequest struct {
 
 func (x *HashRequest) Reset() {
 	*x = HashRequest{}
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2787,7 +2651,7 @@ func (x *HashRequest) String() string {
 func (*HashRequest) ProtoMessage() {}
 
 func (x *HashRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[29]
+	mi := &file_storepb_store_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2800,7 +2664,7 @@ func (x *HashRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashRequest.ProtoReflect.Descriptor instead.
 func (*HashRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{29}
+	return file_storepb_store_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HashRequest) GetRevision() int64 {
@@ -2839,7 +2703,7 @@ type HashResponse struct {
 
 func (x *HashResponse) Reset() {
 	*x = HashResponse{}
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +2715,7 @@ func (x *HashResponse) String() string {
 func (*HashResponse) ProtoMessage() {}
 
 func (x *HashResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[30]
+	mi := &file_storepb_store_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +2728,7 @@ func (x *HashResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HashResponse.ProtoReflect.Descriptor instead.
 func (*HashResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{30}
+	return file_storepb_store_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HashResponse) GetHash() uint32 {
@@ -2917,7 +2781,7 @@ type ReclaimRequest struct {
 
 func (x *ReclaimRequest) Reset() {
 	*x = ReclaimRequest{}
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +2793,7 @@ func (x *ReclaimRequest) String() string {
 func (*ReclaimRequest) ProtoMessage() {}
 
 func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[31]
+	mi := &file_storepb_store_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +2806,7 @@ func (x *ReclaimRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimRequest.ProtoReflect.Descriptor instead.
 func (*ReclaimRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{31}
+	return file_storepb_store_proto_rawDescGZIP(), []int{29}
 }
 
 type ReclaimResponse struct {
@@ -2953,7 +2817,7 @@ type ReclaimResponse struct {
 
 func (x *ReclaimResponse) Reset() {
 	*x = ReclaimResponse{}
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2965,7 +2829,7 @@ func (x *ReclaimResponse) String() string {
 func (*ReclaimResponse) ProtoMessage() {}
 
 func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[32]
+	mi := &file_storepb_store_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2978,7 +2842,7 @@ func (x *ReclaimResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReclaimResponse.ProtoReflect.Descriptor instead.
 func (*ReclaimResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{32}
+	return file_storepb_store_proto_rawDescGZIP(), []int{30}
 }
 
 type WaitCompactedRequest struct {
@@ -2990,7 +2854,7 @@ type WaitCompactedRequest struct {
 
 func (x *WaitCompactedRequest) Reset() {
 	*x = WaitCompactedRequest{}
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3002,7 +2866,7 @@ func (x *WaitCompactedRequest) String() string {
 func (*WaitCompactedRequest) ProtoMessage() {}
 
 func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[33]
+	mi := &file_storepb_store_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3015,7 +2879,7 @@ func (x *WaitCompactedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedRequest.ProtoReflect.Descriptor instead.
 func (*WaitCompactedRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{33}
+	return file_storepb_store_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WaitCompactedRequest) GetCompactRevision() int64 {
@@ -3033,7 +2897,7 @@ type WaitCompactedResponse struct {
 
 func (x *WaitCompactedResponse) Reset() {
 	*x = WaitCompactedResponse{}
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3045,7 +2909,7 @@ func (x *WaitCompactedResponse) String() string {
 func (*WaitCompactedResponse) ProtoMessage() {}
 
 func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[34]
+	mi := &file_storepb_store_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3058,7 +2922,7 @@ func (x *WaitCompactedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitCompactedResponse.ProtoReflect.Descriptor instead.
 func (*WaitCompactedResponse) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{34}
+	return file_storepb_store_proto_rawDescGZIP(), []int{32}
 }
 
 type ObserveRequest struct {
@@ -3069,7 +2933,7 @@ type ObserveRequest struct {
 
 func (x *ObserveRequest) Reset() {
 	*x = ObserveRequest{}
-	mi := &file_storepb_store_proto_msgTypes[35]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3081,7 +2945,7 @@ func (x *ObserveRequest) String() string {
 func (*ObserveRequest) ProtoMessage() {}
 
 func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[35]
+	mi := &file_storepb_store_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3094,7 +2958,7 @@ func (x *ObserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveRequest.ProtoReflect.Descriptor instead.
 func (*ObserveRequest) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{35}
+	return file_storepb_store_proto_rawDescGZIP(), []int{33}
 }
 
 // Heartbeat is the sign of life of a store that serves.
@@ -3107,7 +2971,7 @@ type Heartbeat struct {
 	Unconfirmed bool `protobuf:"varint,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Lineage is that of Status. It is set in the first heartbeat, and in the first after a new leadership.
 	Lineage *logpb.Lineage `protobuf:"bytes,4,opt,name=lineage,proto3" json:"lineage,omitempty"`
-	// Protocol is the store's protocol version. Releases up to 0.6.0 send 0.
+	// Protocol is the store's protocol version.
 	Protocol      uint32 `protobuf:"varint,5,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3115,7 +2979,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_storepb_store_proto_msgTypes[36]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3127,7 +2991,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[36]
+	mi := &file_storepb_store_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3140,7 +3004,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_storepb_store_proto_rawDescGZIP(), []int{36}
+	return file_storepb_store_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Heartbeat) GetClusterId() uint64 {
@@ -3182,10 +3046,7 @@ type TokenExpiries_Token struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id is a prefix of the token's signature.
 	Id []byte `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Expiry is a Unix time in seconds; 0 if it is unknown.
-	Expiry int64 `protobuf:"varint,2,opt,name=expiry,proto3" json:"expiry,omitempty"`
-	// Remaining is the time until the expiry in seconds. Unless it is 0, it takes precedence, because
-	// it does not depend on wall clocks.
+	// Remaining is the time until the expiry in seconds, or 0 if the expiry is unknown or has passed.
 	Remaining     int64 `protobuf:"varint,3,opt,name=remaining,proto3" json:"remaining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3193,7 +3054,7 @@ type TokenExpiries_Token struct {
 
 func (x *TokenExpiries_Token) Reset() {
 	*x = TokenExpiries_Token{}
-	mi := &file_storepb_store_proto_msgTypes[37]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3066,7 @@ func (x *TokenExpiries_Token) String() string {
 func (*TokenExpiries_Token) ProtoMessage() {}
 
 func (x *TokenExpiries_Token) ProtoReflect() protoreflect.Message {
-	mi := &file_storepb_store_proto_msgTypes[37]
+	mi := &file_storepb_store_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3226,13 +3087,6 @@ func (x *TokenExpiries_Token) GetId() []byte {
 		return x.Id
 	}
 	return nil
-}
-
-func (x *TokenExpiries_Token) GetExpiry() int64 {
-	if x != nil {
-		return x.Expiry
-	}
-	return 0
 }
 
 func (x *TokenExpiries_Token) GetRemaining() int64 {
@@ -3294,13 +3148,12 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x06ALARMS\x10\x04\x12\b\n" +
 	"\x04AUTH\x10\x05\x12\n" +
 	"\n" +
-	"\x06TOKENS\x10\x06\"\x9d\x01\n" +
+	"\x06TOKENS\x10\x06\"\x8b\x01\n" +
 	"\rTokenExpiries\x12=\n" +
-	"\x06tokens\x18\x01 \x03(\v2%.quartet.store.v1.TokenExpiries.TokenR\x06tokens\x1aM\n" +
+	"\x06tokens\x18\x01 \x03(\v2%.quartet.store.v1.TokenExpiries.TokenR\x06tokens\x1a;\n" +
 	"\x05Token\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\fR\x02id\x12\x16\n" +
-	"\x06expiry\x18\x02 \x01(\x03R\x06expiry\x12\x1c\n" +
-	"\tremaining\x18\x03 \x01(\x03R\tremaining\"b\n" +
+	"\x02id\x18\x01 \x01(\fR\x02id\x12\x1c\n" +
+	"\tremaining\x18\x03 \x01(\x03R\tremainingJ\x04\b\x02\x10\x03\"b\n" +
 	"\vReadResults\x126\n" +
 	"\aresults\x18\x01 \x03(\v2\x1c.quartet.store.v1.ReadResultR\aresults\x12\x1b\n" +
 	"\traft_term\x18\x02 \x01(\x04R\braftTerm\"\xbe\x01\n" +
@@ -3355,8 +3208,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\tsummaries\x18\x02 \x01(\bR\tsummaries\x12+\n" +
 	"\x05since\x18\x03 \x01(\v2\x15.quartet.log.v1.LogIDR\x05since\x12%\n" +
 	"\x0esince_revision\x18\x04 \x01(\x03R\rsinceRevision\x12 \n" +
-	"\vcompression\x18\x05 \x01(\bR\vcompression\"\x0f\n" +
-	"\rLeasesRequest\"\x81\x01\n" +
+	"\vcompression\x18\x05 \x01(\bR\vcompression\"\x81\x01\n" +
 	"\x10LeaseFeedRequest\x12!\n" +
 	"\fwanted_index\x18\x01 \x01(\x04R\vwantedIndex\x12+\n" +
 	"\x11position_interval\x18\x02 \x01(\x03R\x10positionInterval\x12\x1d\n" +
@@ -3396,23 +3248,20 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\tmin_index\x18\x01 \x01(\x04R\bminIndex\x126\n" +
 	"\x06resume\x18\x02 \x01(\v2\x1e.quartet.store.v1.ExportResumeR\x06resume\x12\x16\n" +
 	"\x06packed\x18\x03 \x01(\bR\x06packed\x12\x16\n" +
-	"\x06blocks\x18\x04 \x01(\bR\x06blocks\"\xc4\x01\n" +
+	"\x06blocks\x18\x04 \x01(\bR\x06blocks\"\xa1\x01\n" +
 	"\fExportResume\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x14\n" +
 	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1b\n" +
-	"\trow_stamp\x18\x04 \x01(\x04R\browStamp\x12\x10\n" +
 	"\x03crc\x18\x05 \x01(\rR\x03crc\x12\x12\n" +
 	"\x04next\x18\x06 \x01(\x04R\x04next\x12\"\n" +
-	"\fdictionaries\x18\a \x03(\aR\fdictionaries\"\xe7\x01\n" +
+	"\fdictionaries\x18\a \x03(\aR\fdictionariesJ\x04\b\x03\x10\x04J\x04\b\x04\x10\x05\"\xc2\x01\n" +
 	"\vExportChunk\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x02at\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12)\n" +
-	"\x04rows\x18\x03 \x03(\v2\x15.quartet.store.v1.RowR\x04rows\x12\x10\n" +
+	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x10\n" +
 	"\x03crc\x18\x04 \x01(\rR\x03crc\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x03R\x05bytes\x124\n" +
-	"\x06packed\x18\a \x01(\v2\x1c.quartet.store.v1.PackedRowsR\x06packed\"\x90\x01\n" +
+	"\x06packed\x18\a \x01(\v2\x1c.quartet.store.v1.PackedRowsR\x06packedJ\x04\b\x03\x10\x04\"\x90\x01\n" +
 	"\n" +
 	"PackedRows\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1e\n" +
@@ -3425,14 +3274,10 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\x0fSnapshotRequest\"A\n" +
 	"\rSnapshotChunk\x12\x12\n" +
 	"\x04blob\x18\x01 \x01(\fR\x04blob\x12\x1c\n" +
-	"\tremaining\x18\x02 \x01(\x04R\tremaining\"C\n" +
-	"\x03Row\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x04R\x05stamp\x12\x14\n" +
-	"\x05value\x18\x03 \x01(\fR\x05value\"m\n" +
+	"\tremaining\x18\x02 \x01(\x04R\tremaining\"m\n" +
 	"\x10GetStatusRequest\x12+\n" +
 	"\x11with_certificates\x18\x01 \x01(\bR\x10withCertificates\x12,\n" +
-	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xff\v\n" +
+	"\x12without_disk_bytes\x18\x02 \x01(\bR\x10withoutDiskBytes\"\xe6\v\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n" +
@@ -3465,9 +3310,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\bactivity\x18\x17 \x01(\tR\bactivity\x12%\n" +
 	"\x0eindex_rebuilds\x18\x18 \x01(\x04R\rindexRebuilds\x12\x1c\n" +
 	"\tscrubbing\x18\x19 \x01(\bR\tscrubbing\x12\x1a\n" +
-	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\x12\x1d\n" +
-	"\n" +
-	"copy_bytes\x18\x1b \x01(\x03R\tcopyBytes\x12\x18\n" +
+	"\bscrubbed\x18\x1a \x01(\x03R\bscrubbed\x12\x18\n" +
 	"\awaiting\x18\x1c \x01(\tR\awaiting\x12\x1a\n" +
 	"\btransfer\x18\x1d \x01(\tR\btransfer\x12\x1c\n" +
 	"\trepairing\x18\x1e \x01(\bR\trepairing\x12%\n" +
@@ -3485,7 +3328,7 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\arelease\x18* \x01(\tR\arelease\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"2\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01J\x04\b\x1b\x10\x1c\"2\n" +
 	"\x06Repair\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\"3\n" +
@@ -3516,14 +3359,13 @@ const file_storepb_store_proto_rawDesc = "" +
 	"\aapplied\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12 \n" +
 	"\vunconfirmed\x18\x03 \x01(\bR\vunconfirmed\x121\n" +
 	"\alineage\x18\x04 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12\x1a\n" +
-	"\bprotocol\x18\x05 \x01(\rR\bprotocol2\xf4\a\n" +
+	"\bprotocol\x18\x05 \x01(\rR\bprotocol2\xa7\a\n" +
 	"\x05Store\x12O\n" +
 	"\bOutcomes\x12!.quartet.store.v1.OutcomesRequest\x1a\x1e.quartet.store.v1.OutcomeBatch0\x01\x12F\n" +
 	"\x04Read\x12\x1b.quartet.store.v1.ReadBatch\x1a\x1d.quartet.store.v1.ReadResults(\x010\x01\x12D\n" +
 	"\x04Scan\x12\x1d.quartet.store.v1.ScanRequest\x1a\x1b.quartet.store.v1.ScanChunk0\x01\x12M\n" +
 	"\aHistory\x12 .quartet.store.v1.HistoryRequest\x1a\x1e.quartet.store.v1.HistoryChunk0\x01\x12B\n" +
-	"\x06Follow\x12\x1f.quartet.store.v1.FollowRequest\x1a\x15.quartet.bus.v1.Batch0\x01\x12K\n" +
-	"\x06Leases\x12\x1f.quartet.store.v1.LeasesRequest\x1a\x1e.quartet.store.v1.LeaseChanges0\x01\x12J\n" +
+	"\x06Follow\x12\x1f.quartet.store.v1.FollowRequest\x1a\x15.quartet.bus.v1.Batch0\x01\x12J\n" +
 	"\x06Export\x12\x1f.quartet.store.v1.ExportRequest\x1a\x1d.quartet.store.v1.ExportChunk0\x01\x12P\n" +
 	"\bSnapshot\x12!.quartet.store.v1.SnapshotRequest\x1a\x1f.quartet.store.v1.SnapshotChunk0\x01\x12I\n" +
 	"\tGetStatus\x12\".quartet.store.v1.GetStatusRequest\x1a\x18.quartet.store.v1.Status\x12J\n" +
@@ -3547,7 +3389,7 @@ func file_storepb_store_proto_rawDescGZIP() []byte {
 }
 
 var file_storepb_store_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_storepb_store_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_storepb_store_proto_goTypes = []any{
 	(Outcome_Fate)(0),             // 0: quartet.store.v1.Outcome.Fate
 	(ReadRequest_Kind)(0),         // 1: quartet.store.v1.ReadRequest.Kind
@@ -3566,108 +3408,103 @@ var file_storepb_store_proto_goTypes = []any{
 	(*HistoryRequest)(nil),        // 14: quartet.store.v1.HistoryRequest
 	(*HistoryChunk)(nil),          // 15: quartet.store.v1.HistoryChunk
 	(*FollowRequest)(nil),         // 16: quartet.store.v1.FollowRequest
-	(*LeasesRequest)(nil),         // 17: quartet.store.v1.LeasesRequest
-	(*LeaseFeedRequest)(nil),      // 18: quartet.store.v1.LeaseFeedRequest
-	(*LeaseChanges)(nil),          // 19: quartet.store.v1.LeaseChanges
-	(*PendingChange)(nil),         // 20: quartet.store.v1.PendingChange
-	(*LeaseChange)(nil),           // 21: quartet.store.v1.LeaseChange
-	(*ExportRequest)(nil),         // 22: quartet.store.v1.ExportRequest
-	(*ExportResume)(nil),          // 23: quartet.store.v1.ExportResume
-	(*ExportChunk)(nil),           // 24: quartet.store.v1.ExportChunk
-	(*PackedRows)(nil),            // 25: quartet.store.v1.PackedRows
-	(*SnapshotRequest)(nil),       // 26: quartet.store.v1.SnapshotRequest
-	(*SnapshotChunk)(nil),         // 27: quartet.store.v1.SnapshotChunk
-	(*Row)(nil),                   // 28: quartet.store.v1.Row
-	(*GetStatusRequest)(nil),      // 29: quartet.store.v1.GetStatusRequest
-	(*Status)(nil),                // 30: quartet.store.v1.Status
-	(*Repair)(nil),                // 31: quartet.store.v1.Repair
-	(*Alarm)(nil),                 // 32: quartet.store.v1.Alarm
-	(*HashRequest)(nil),           // 33: quartet.store.v1.HashRequest
-	(*HashResponse)(nil),          // 34: quartet.store.v1.HashResponse
-	(*ReclaimRequest)(nil),        // 35: quartet.store.v1.ReclaimRequest
-	(*ReclaimResponse)(nil),       // 36: quartet.store.v1.ReclaimResponse
-	(*WaitCompactedRequest)(nil),  // 37: quartet.store.v1.WaitCompactedRequest
-	(*WaitCompactedResponse)(nil), // 38: quartet.store.v1.WaitCompactedResponse
-	(*ObserveRequest)(nil),        // 39: quartet.store.v1.ObserveRequest
-	(*Heartbeat)(nil),             // 40: quartet.store.v1.Heartbeat
-	(*TokenExpiries_Token)(nil),   // 41: quartet.store.v1.TokenExpiries.Token
-	nil,                           // 42: quartet.store.v1.Status.CertificatesEntry
-	(*logpb.LogID)(nil),           // 43: quartet.log.v1.LogID
-	(*buspb.Revision)(nil),        // 44: quartet.bus.v1.Revision
-	(*logpb.Gateway)(nil),         // 45: quartet.log.v1.Gateway
-	(*logpb.Lineage)(nil),         // 46: quartet.log.v1.Lineage
-	(*logpb.Origin)(nil),          // 47: quartet.log.v1.Origin
-	(*gatewaypb.Finding)(nil),     // 48: quartet.gateway.v1.Finding
-	(*buspb.Batch)(nil),           // 49: quartet.bus.v1.Batch
+	(*LeaseFeedRequest)(nil),      // 17: quartet.store.v1.LeaseFeedRequest
+	(*LeaseChanges)(nil),          // 18: quartet.store.v1.LeaseChanges
+	(*PendingChange)(nil),         // 19: quartet.store.v1.PendingChange
+	(*LeaseChange)(nil),           // 20: quartet.store.v1.LeaseChange
+	(*ExportRequest)(nil),         // 21: quartet.store.v1.ExportRequest
+	(*ExportResume)(nil),          // 22: quartet.store.v1.ExportResume
+	(*ExportChunk)(nil),           // 23: quartet.store.v1.ExportChunk
+	(*PackedRows)(nil),            // 24: quartet.store.v1.PackedRows
+	(*SnapshotRequest)(nil),       // 25: quartet.store.v1.SnapshotRequest
+	(*SnapshotChunk)(nil),         // 26: quartet.store.v1.SnapshotChunk
+	(*GetStatusRequest)(nil),      // 27: quartet.store.v1.GetStatusRequest
+	(*Status)(nil),                // 28: quartet.store.v1.Status
+	(*Repair)(nil),                // 29: quartet.store.v1.Repair
+	(*Alarm)(nil),                 // 30: quartet.store.v1.Alarm
+	(*HashRequest)(nil),           // 31: quartet.store.v1.HashRequest
+	(*HashResponse)(nil),          // 32: quartet.store.v1.HashResponse
+	(*ReclaimRequest)(nil),        // 33: quartet.store.v1.ReclaimRequest
+	(*ReclaimResponse)(nil),       // 34: quartet.store.v1.ReclaimResponse
+	(*WaitCompactedRequest)(nil),  // 35: quartet.store.v1.WaitCompactedRequest
+	(*WaitCompactedResponse)(nil), // 36: quartet.store.v1.WaitCompactedResponse
+	(*ObserveRequest)(nil),        // 37: quartet.store.v1.ObserveRequest
+	(*Heartbeat)(nil),             // 38: quartet.store.v1.Heartbeat
+	(*TokenExpiries_Token)(nil),   // 39: quartet.store.v1.TokenExpiries.Token
+	nil,                           // 40: quartet.store.v1.Status.CertificatesEntry
+	(*logpb.LogID)(nil),           // 41: quartet.log.v1.LogID
+	(*buspb.Revision)(nil),        // 42: quartet.bus.v1.Revision
+	(*logpb.Gateway)(nil),         // 43: quartet.log.v1.Gateway
+	(*logpb.Lineage)(nil),         // 44: quartet.log.v1.Lineage
+	(*logpb.Origin)(nil),          // 45: quartet.log.v1.Origin
+	(*gatewaypb.Finding)(nil),     // 46: quartet.gateway.v1.Finding
+	(*buspb.Batch)(nil),           // 47: quartet.bus.v1.Batch
 }
 var file_storepb_store_proto_depIdxs = []int32{
 	6,  // 0: quartet.store.v1.OutcomeBatch.outcomes:type_name -> quartet.store.v1.Outcome
-	43, // 1: quartet.store.v1.OutcomeBatch.at:type_name -> quartet.log.v1.LogID
+	41, // 1: quartet.store.v1.OutcomeBatch.at:type_name -> quartet.log.v1.LogID
 	0,  // 2: quartet.store.v1.Outcome.fate:type_name -> quartet.store.v1.Outcome.Fate
 	8,  // 3: quartet.store.v1.ReadBatch.reads:type_name -> quartet.store.v1.ReadRequest
 	1,  // 4: quartet.store.v1.ReadRequest.kind:type_name -> quartet.store.v1.ReadRequest.Kind
-	41, // 5: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
+	39, // 5: quartet.store.v1.TokenExpiries.tokens:type_name -> quartet.store.v1.TokenExpiries.Token
 	11, // 6: quartet.store.v1.ReadResults.results:type_name -> quartet.store.v1.ReadResult
-	43, // 7: quartet.store.v1.ReadResult.at:type_name -> quartet.log.v1.LogID
+	41, // 7: quartet.store.v1.ReadResult.at:type_name -> quartet.log.v1.LogID
 	8,  // 8: quartet.store.v1.ScanRequest.read:type_name -> quartet.store.v1.ReadRequest
-	44, // 9: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
-	43, // 10: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
-	43, // 11: quartet.store.v1.FollowRequest.since:type_name -> quartet.log.v1.LogID
-	43, // 12: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
-	21, // 13: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
-	43, // 14: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
-	20, // 15: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
+	42, // 9: quartet.store.v1.HistoryChunk.revisions:type_name -> quartet.bus.v1.Revision
+	41, // 10: quartet.store.v1.FollowRequest.after:type_name -> quartet.log.v1.LogID
+	41, // 11: quartet.store.v1.FollowRequest.since:type_name -> quartet.log.v1.LogID
+	41, // 12: quartet.store.v1.LeaseChanges.at:type_name -> quartet.log.v1.LogID
+	20, // 13: quartet.store.v1.LeaseChanges.changes:type_name -> quartet.store.v1.LeaseChange
+	41, // 14: quartet.store.v1.LeaseChanges.previewed:type_name -> quartet.log.v1.LogID
+	19, // 15: quartet.store.v1.LeaseChanges.pending:type_name -> quartet.store.v1.PendingChange
 	2,  // 16: quartet.store.v1.PendingChange.op:type_name -> quartet.store.v1.PendingChange.Op
 	3,  // 17: quartet.store.v1.LeaseChange.op:type_name -> quartet.store.v1.LeaseChange.Op
-	23, // 18: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
-	43, // 19: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
-	43, // 20: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
-	28, // 21: quartet.store.v1.ExportChunk.rows:type_name -> quartet.store.v1.Row
-	25, // 22: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
-	43, // 23: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
-	43, // 24: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
-	45, // 25: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
-	32, // 26: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
-	31, // 27: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
-	46, // 28: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
-	47, // 29: quartet.store.v1.Status.origin:type_name -> quartet.log.v1.Origin
-	42, // 30: quartet.store.v1.Status.certificates:type_name -> quartet.store.v1.Status.CertificatesEntry
-	48, // 31: quartet.store.v1.Status.findings:type_name -> quartet.gateway.v1.Finding
-	43, // 32: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
-	46, // 33: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
-	4,  // 34: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
-	7,  // 35: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
-	12, // 36: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
-	14, // 37: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
-	16, // 38: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
-	17, // 39: quartet.store.v1.Store.Leases:input_type -> quartet.store.v1.LeasesRequest
-	22, // 40: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
-	26, // 41: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
-	29, // 42: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
-	39, // 43: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
-	33, // 44: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
-	35, // 45: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
-	37, // 46: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
-	18, // 47: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
-	5,  // 48: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
-	10, // 49: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
-	13, // 50: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
-	15, // 51: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
-	49, // 52: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
-	19, // 53: quartet.store.v1.Store.Leases:output_type -> quartet.store.v1.LeaseChanges
-	24, // 54: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
-	27, // 55: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
-	30, // 56: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
-	40, // 57: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
-	34, // 58: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
-	36, // 59: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
-	38, // 60: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
-	19, // 61: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
-	48, // [48:62] is the sub-list for method output_type
-	34, // [34:48] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	22, // 18: quartet.store.v1.ExportRequest.resume:type_name -> quartet.store.v1.ExportResume
+	41, // 19: quartet.store.v1.ExportResume.at:type_name -> quartet.log.v1.LogID
+	41, // 20: quartet.store.v1.ExportChunk.at:type_name -> quartet.log.v1.LogID
+	24, // 21: quartet.store.v1.ExportChunk.packed:type_name -> quartet.store.v1.PackedRows
+	41, // 22: quartet.store.v1.Status.applied:type_name -> quartet.log.v1.LogID
+	41, // 23: quartet.store.v1.Status.synced:type_name -> quartet.log.v1.LogID
+	43, // 24: quartet.store.v1.Status.gateways:type_name -> quartet.log.v1.Gateway
+	30, // 25: quartet.store.v1.Status.alarms:type_name -> quartet.store.v1.Alarm
+	29, // 26: quartet.store.v1.Status.repairs:type_name -> quartet.store.v1.Repair
+	44, // 27: quartet.store.v1.Status.lineage:type_name -> quartet.log.v1.Lineage
+	45, // 28: quartet.store.v1.Status.origin:type_name -> quartet.log.v1.Origin
+	40, // 29: quartet.store.v1.Status.certificates:type_name -> quartet.store.v1.Status.CertificatesEntry
+	46, // 30: quartet.store.v1.Status.findings:type_name -> quartet.gateway.v1.Finding
+	41, // 31: quartet.store.v1.Heartbeat.applied:type_name -> quartet.log.v1.LogID
+	44, // 32: quartet.store.v1.Heartbeat.lineage:type_name -> quartet.log.v1.Lineage
+	4,  // 33: quartet.store.v1.Store.Outcomes:input_type -> quartet.store.v1.OutcomesRequest
+	7,  // 34: quartet.store.v1.Store.Read:input_type -> quartet.store.v1.ReadBatch
+	12, // 35: quartet.store.v1.Store.Scan:input_type -> quartet.store.v1.ScanRequest
+	14, // 36: quartet.store.v1.Store.History:input_type -> quartet.store.v1.HistoryRequest
+	16, // 37: quartet.store.v1.Store.Follow:input_type -> quartet.store.v1.FollowRequest
+	21, // 38: quartet.store.v1.Store.Export:input_type -> quartet.store.v1.ExportRequest
+	25, // 39: quartet.store.v1.Store.Snapshot:input_type -> quartet.store.v1.SnapshotRequest
+	27, // 40: quartet.store.v1.Store.GetStatus:input_type -> quartet.store.v1.GetStatusRequest
+	37, // 41: quartet.store.v1.Store.Observe:input_type -> quartet.store.v1.ObserveRequest
+	31, // 42: quartet.store.v1.Store.Hash:input_type -> quartet.store.v1.HashRequest
+	33, // 43: quartet.store.v1.Store.Reclaim:input_type -> quartet.store.v1.ReclaimRequest
+	35, // 44: quartet.store.v1.Store.WaitCompacted:input_type -> quartet.store.v1.WaitCompactedRequest
+	17, // 45: quartet.store.v1.LeaseFeed.Subscribe:input_type -> quartet.store.v1.LeaseFeedRequest
+	5,  // 46: quartet.store.v1.Store.Outcomes:output_type -> quartet.store.v1.OutcomeBatch
+	10, // 47: quartet.store.v1.Store.Read:output_type -> quartet.store.v1.ReadResults
+	13, // 48: quartet.store.v1.Store.Scan:output_type -> quartet.store.v1.ScanChunk
+	15, // 49: quartet.store.v1.Store.History:output_type -> quartet.store.v1.HistoryChunk
+	47, // 50: quartet.store.v1.Store.Follow:output_type -> quartet.bus.v1.Batch
+	23, // 51: quartet.store.v1.Store.Export:output_type -> quartet.store.v1.ExportChunk
+	26, // 52: quartet.store.v1.Store.Snapshot:output_type -> quartet.store.v1.SnapshotChunk
+	28, // 53: quartet.store.v1.Store.GetStatus:output_type -> quartet.store.v1.Status
+	38, // 54: quartet.store.v1.Store.Observe:output_type -> quartet.store.v1.Heartbeat
+	32, // 55: quartet.store.v1.Store.Hash:output_type -> quartet.store.v1.HashResponse
+	34, // 56: quartet.store.v1.Store.Reclaim:output_type -> quartet.store.v1.ReclaimResponse
+	36, // 57: quartet.store.v1.Store.WaitCompacted:output_type -> quartet.store.v1.WaitCompactedResponse
+	18, // 58: quartet.store.v1.LeaseFeed.Subscribe:output_type -> quartet.store.v1.LeaseChanges
+	46, // [46:59] is the sub-list for method output_type
+	33, // [33:46] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_storepb_store_proto_init() }
@@ -3681,7 +3518,7 @@ func file_storepb_store_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_storepb_store_proto_rawDesc), len(file_storepb_store_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   39,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

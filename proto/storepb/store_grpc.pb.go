@@ -28,7 +28,6 @@ const (
 	Store_Scan_FullMethodName          = "/quartet.store.v1.Store/Scan"
 	Store_History_FullMethodName       = "/quartet.store.v1.Store/History"
 	Store_Follow_FullMethodName        = "/quartet.store.v1.Store/Follow"
-	Store_Leases_FullMethodName        = "/quartet.store.v1.Store/Leases"
 	Store_Export_FullMethodName        = "/quartet.store.v1.Store/Export"
 	Store_Snapshot_FullMethodName      = "/quartet.store.v1.Store/Snapshot"
 	Store_GetStatus_FullMethodName     = "/quartet.store.v1.Store/GetStatus"
@@ -57,10 +56,6 @@ type StoreClient interface {
 	// position given. OutOfRange when the store no longer has that position in
 	// memory: the caller starts anew from the position in the first batch.
 	Follow(ctx context.Context, in *FollowRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[buspb.Batch], error)
-	// Leases sends every lease record, then each change, for the lessor. Every
-	// applied position is shown soon, changes or not: a lessor acknowledges only
-	// what its feed has reached.
-	Leases(ctx context.Context, in *LeasesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaseChanges], error)
 	// Export copies the whole state, at one position, to another store, in any
 	// engine. OutOfRange when an export to be resumed is no longer kept.
 	Export(ctx context.Context, in *ExportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportChunk], error)
@@ -179,28 +174,9 @@ func (c *storeClient) Follow(ctx context.Context, in *FollowRequest, opts ...grp
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Store_FollowClient = grpc.ServerStreamingClient[buspb.Batch]
 
-func (c *storeClient) Leases(ctx context.Context, in *LeasesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LeaseChanges], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[5], Store_Leases_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[LeasesRequest, LeaseChanges]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Store_LeasesClient = grpc.ServerStreamingClient[LeaseChanges]
-
 func (c *storeClient) Export(ctx context.Context, in *ExportRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[6], Store_Export_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[5], Store_Export_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -219,7 +195,7 @@ type Store_ExportClient = grpc.ServerStreamingClient[ExportChunk]
 
 func (c *storeClient) Snapshot(ctx context.Context, in *SnapshotRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SnapshotChunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[7], Store_Snapshot_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[6], Store_Snapshot_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -248,7 +224,7 @@ func (c *storeClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts 
 
 func (c *storeClient) Observe(ctx context.Context, in *ObserveRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Heartbeat], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[8], Store_Observe_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Store_ServiceDesc.Streams[7], Store_Observe_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -314,10 +290,6 @@ type StoreServer interface {
 	// position given. OutOfRange when the store no longer has that position in
 	// memory: the caller starts anew from the position in the first batch.
 	Follow(*FollowRequest, grpc.ServerStreamingServer[buspb.Batch]) error
-	// Leases sends every lease record, then each change, for the lessor. Every
-	// applied position is shown soon, changes or not: a lessor acknowledges only
-	// what its feed has reached.
-	Leases(*LeasesRequest, grpc.ServerStreamingServer[LeaseChanges]) error
 	// Export copies the whole state, at one position, to another store, in any
 	// engine. OutOfRange when an export to be resumed is no longer kept.
 	Export(*ExportRequest, grpc.ServerStreamingServer[ExportChunk]) error
@@ -361,9 +333,6 @@ func (UnimplementedStoreServer) History(*HistoryRequest, grpc.ServerStreamingSer
 }
 func (UnimplementedStoreServer) Follow(*FollowRequest, grpc.ServerStreamingServer[buspb.Batch]) error {
 	return status.Error(codes.Unimplemented, "method Follow not implemented")
-}
-func (UnimplementedStoreServer) Leases(*LeasesRequest, grpc.ServerStreamingServer[LeaseChanges]) error {
-	return status.Error(codes.Unimplemented, "method Leases not implemented")
 }
 func (UnimplementedStoreServer) Export(*ExportRequest, grpc.ServerStreamingServer[ExportChunk]) error {
 	return status.Error(codes.Unimplemented, "method Export not implemented")
@@ -457,17 +426,6 @@ func _Store_Follow_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Store_FollowServer = grpc.ServerStreamingServer[buspb.Batch]
-
-func _Store_Leases_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(LeasesRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(StoreServer).Leases(m, &grpc.GenericServerStream[LeasesRequest, LeaseChanges]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Store_LeasesServer = grpc.ServerStreamingServer[LeaseChanges]
 
 func _Store_Export_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(ExportRequest)
@@ -626,11 +584,6 @@ var Store_ServiceDesc = grpc.ServiceDesc{
 			ServerStreams: true,
 		},
 		{
-			StreamName:    "Leases",
-			Handler:       _Store_Leases_Handler,
-			ServerStreams: true,
-		},
-		{
 			StreamName:    "Export",
 			Handler:       _Store_Export_Handler,
 			ServerStreams: true,
@@ -657,9 +610,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// LeaseFeed is served beside Store, except by stores of release 0.1.0.
+// LeaseFeed is served beside Store.
 type LeaseFeedClient interface {
-	// Subscribe sends the same records and changes as Store.Leases, after the
+	// Subscribe sends every lease record, and then each change, after the
 	// first request. It reports a position without changes less often, unless the
 	// lessor has requested that position.
 	Subscribe(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[LeaseFeedRequest, LeaseChanges], error)
@@ -690,9 +643,9 @@ type LeaseFeed_SubscribeClient = grpc.BidiStreamingClient[LeaseFeedRequest, Leas
 // All implementations must embed UnimplementedLeaseFeedServer
 // for forward compatibility.
 //
-// LeaseFeed is served beside Store, except by stores of release 0.1.0.
+// LeaseFeed is served beside Store.
 type LeaseFeedServer interface {
-	// Subscribe sends the same records and changes as Store.Leases, after the
+	// Subscribe sends every lease record, and then each change, after the
 	// first request. It reports a position without changes less often, unless the
 	// lessor has requested that position.
 	Subscribe(grpc.BidiStreamingServer[LeaseFeedRequest, LeaseChanges]) error

@@ -27,7 +27,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Usage is served beside Store, except by stores of releases 0.1.0 and 0.2.0.
+// Usage is served beside Store.
 type UsageClient interface {
 	// Count walks the index at the store's current revision.
 	Count(ctx context.Context, in *CountRequest, opts ...grpc.CallOption) (*gatewaypb.UsageReport, error)
@@ -55,7 +55,7 @@ func (c *usageClient) Count(ctx context.Context, in *CountRequest, opts ...grpc.
 // All implementations must embed UnimplementedUsageServer
 // for forward compatibility.
 //
-// Usage is served beside Store, except by stores of releases 0.1.0 and 0.2.0.
+// Usage is served beside Store.
 type UsageServer interface {
 	// Count walks the index at the store's current revision.
 	Count(context.Context, *CountRequest) (*gatewaypb.UsageReport, error)

@@ -69,17 +69,6 @@ func TestOnlyLargeCompressibleValuesAreCompressed(t *testing.T) {
 	}
 }
 
-// A release before 0.8.0 ignores the compressed block.
-func TestCompressedBatchMakesOldReleasesPull(t *testing.T) {
-	b := updates(text(8 << 10))
-	seen := Compress(b)
-	seen.Compressed = nil
-	seen.CompressedChecksum = 0
-	if !mustPull(seen) || !proto.Equal(seen, ToPull(b)) {
-		t.Errorf("an old release sees %v", seen)
-	}
-}
-
 func TestSenderAndReceiverHaveTheSameLimit(t *testing.T) {
 	overhead := proto.Size(updates(text(decompressedBytesMax))) - decompressedBytesMax
 	largest := Compress(updates(text(decompressedBytesMax - overhead)))

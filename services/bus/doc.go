@@ -53,8 +53,7 @@
 // (compress.go). The receiver decompresses it on arrival, so every Queue, Reader and Sink holds and counts plain batches.
 // A corrupt block is handled like a lost batch.
 //
-// A compressed batch has Pull set. A gateway of a release before 0.8.0 therefore reads it from a store, and a store
-// compresses a Follow stream only on request.
+// A compressed batch has Pull set. A store compresses a Follow stream only on request.
 //
 // # Implementations
 //

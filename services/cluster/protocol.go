@@ -7,7 +7,7 @@ import (
 )
 
 // OldestProtocol returns the lowest protocol version of this build, the members and their stores. A store counts with its
-// last heartbeat, and one of release 0.6.0 or older as version 1. Daemons whose version is unknown do not count.
+// last heartbeat. Daemons whose version is unknown do not count.
 // complete is false until a member has started, and the first call to each store has succeeded or failed.
 func (d *Directory) OldestProtocol() (oldest uint32, complete bool) {
 	d.mu.Lock()

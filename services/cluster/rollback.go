@@ -75,7 +75,7 @@ func (m *merge) lacksDependency(s *consensuspb.Status) bool {
 	})
 }
 
-// leadersLog describes the log of the leader that a status names. Release 0.4.0 states only the end of its own log.
+// leadersLog describes the log of the leader that a status names. A leader's status without a lineage gives only the end of its log.
 func leadersLog(s *consensuspb.Status) logid.Lineage {
 	if s.Lineage == nil && s.Role == consensuspb.Status_LEADER {
 		return logid.LineageAt(logid.ID{Index: logid.Index(s.Last), Term: logid.Term(s.Term)})

@@ -14,7 +14,7 @@ import (
 
 // largeResults is a store that serves each read only as a scan.
 type largeResults struct {
-	storepb.UnimplementedStoreServer
+	alive
 	scans chan *storepb.ScanRequest
 }
 

@@ -33,7 +33,7 @@ type echoes struct {
 
 type echo struct {
 	sorting atomic.Int64 // time until a scan's first chunk
-	storepb.UnimplementedStoreServer
+	alive
 	id      uint64
 	server  *inproc.Server
 	silent  atomic.Bool
@@ -95,6 +95,20 @@ func (e *echoes) serve(id uint64) {
 	s := e.stores[id]
 	s.server = e.fabric.Server(address(id))
 	storepb.RegisterStoreServer(s.server, s)
+}
+
+// alive is a store that only sends heartbeats, without which the directory would eject it.
+type alive struct {
+	storepb.UnimplementedStoreServer
+}
+
+func (alive) Observe(_ *storepb.ObserveRequest, stream storepb.Store_ObserveServer) error {
+	for stream.Send(&storepb.Heartbeat{}) == nil {
+		if err := clock.Sleep(stream.Context(), 100*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *echo) Read(stream storepb.Store_ReadServer) error {

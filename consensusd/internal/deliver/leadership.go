@@ -6,8 +6,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 )
 
-// The ID of a leadership is written to the log as a logpb.Batch whose only field is leadership. A member of release 0.4.0
-// or older delivers that payload, and every store skips a batch without commands.
+// The ID of a leadership is written to the log as a logpb.Batch whose only field is leadership.
 const (
 	leadershipTag   = 6<<3 | 1 // field 6, of the type fixed64
 	leadershipBytes = 9

@@ -24,7 +24,7 @@ type State struct {
 }
 
 // Established reports whether a leader has committed anything that identifies the history: the history ID,
-// or the log number of a member. A leader of release 0.1.0 commits only log numbers.
+// or the log number of a member. A log that release 0.1.0 has written has only log numbers.
 func (s State) Established() bool {
 	return s.History != 0 || slices.ContainsFunc(s.Members, func(m *consensuspb.Member) bool { return m.Log != 0 })
 }

@@ -63,7 +63,7 @@ func (n *Node) refuses(from uint64, messages []*raftpb.Message, report *peerpb.R
 // StaleLeaders).
 func (n *Node) mayBeOverwrittenBy(peer peerLog) bool {
 	_, term := peer.committed.Last()
-	described, _ := peer.whole.Last() // release 0.4.0 describes no log
+	described, _ := peer.whole.Last()
 	return n.role == raft.StateLeader && uint64(term) > n.term && described != 0 &&
 		peer.whole.Compare(n.committedLineage()) == logid.Unknown
 }

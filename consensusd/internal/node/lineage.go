@@ -55,8 +55,8 @@ func (n *Node) extendLineage(m *raftpb.Message) {
 }
 
 // currentLineage describes the cluster's log as far as this member knows it. With a leader, that is the leader's log with
-// all its future entries. Without one, it is the local log. It is the zero Lineage if the leader runs
-// release 0.4.0 or older, until the local log has an entry of its term.
+// all its future entries. Without one, it is the local log. It is the zero Lineage while neither the leader's
+// report nor the local log has an entry of the leader's term.
 func (n *Node) currentLineage() (l logid.Lineage, led bool) {
 	if n.lead == raft.None {
 		return n.lineage, false

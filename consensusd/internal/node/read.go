@@ -160,8 +160,7 @@ func (n *Node) sendReadAttempt() {
 		n.raw.ReadIndex(attempt)
 		return
 	}
-	// Raft would send this message without a term. A leader of release 0.1.0 passes it to Raft, which
-	// responds after a round of heartbeats.
+	// Raft would send this message without a term.
 	n.deps.Sender.Send([]*raftpb.Message{{
 		Type: raftpb.MsgReadIndex.Enum(), From: &n.cfg.ID.Member, To: new(n.lead), Term: new(n.term),
 		Entries: []*raftpb.Entry{{Data: attempt}},

@@ -34,7 +34,7 @@ func (m Meta) After(s *raftpb.Snapshot) (Meta, error) {
 	return Meta{Applied: index, Conf: s.GetMetadata().GetConfState(), State: membership.StateOf(st), Lineage: lineageOf(s)}, nil
 }
 
-// lineageOf returns the lineage of a snapshot. Only the position is known if the sender runs release 0.4.0 or older.
+// lineageOf returns the lineage of a snapshot. Only the position is known if release 0.4.0 or older has made the snapshot.
 func lineageOf(s *raftpb.Snapshot) logid.Lineage {
 	st := &consensuspb.Status{}
 	_ = proto.Unmarshal(s.Data, st) // the readers of the membership report this error

@@ -59,8 +59,6 @@ func (t *Transport) logOtherHistory(peer, seed uint64) {
 // verify checks a peer's claim that this member was removed or has lost its log. It returns the
 // claim if the peer's membership supports it and belongs to this member's history. Otherwise it
 // returns an error that does not stop the member.
-//
-// The claim alone proves nothing: release 0.1.0 sends it to members of other histories too.
 func (s *sender) verify(ctx context.Context, claim error) error {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()

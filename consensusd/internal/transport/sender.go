@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/lib/clock"
@@ -38,8 +37,6 @@ type sender struct {
 	box       *outbox
 	class     dial.Class
 	name      string
-	// announced is the local row that was last sent on the stream.
-	announced *consensuspb.Member
 	// described is the lineage that was last sent on the stream.
 	described *logpb.Lineage
 	// The series of Metrics.Sent, Metrics.SentBytes and Metrics.To; nil before the first batch.
@@ -200,19 +197,11 @@ func (s *sender) greeting() *peerpb.Report {
 		r = proto.CloneOf(last)
 	}
 	r.Self, r.Lineage = t.self.Load(), t.lineage.Load()
-	s.announced, s.described = r.Self, r.Lineage
+	s.described = r.Lineage
 	return r
 }
 
-// report returns the report for a heartbeat or its response. It repeats the handshake if the local row
-// has changed, because a leader of release 0.1.0 lists the addresses of the last handshake.
-func (s *sender) report() *peerpb.Report {
-	if s.announced != s.transport.self.Load() {
-		return s.greeting()
-	}
-	return s.transport.report.Load()
-}
-
+// send encodes and sends a batch. It adds the local report to heartbeats and their responses, and after a change of the lineage.
 func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) error {
 	var report *peerpb.Report
 	if lineage := s.transport.lineage.Load(); lineage != s.described {
@@ -223,7 +212,7 @@ func (s *sender) send(stream peerpb.Peer_SendClient, batch []*raftpb.Message) er
 	for i, m := range batch {
 		if t := m.GetType(); t == raftpb.MsgHeartbeat || t == raftpb.MsgHeartbeatResp {
 			if report == nil {
-				report = s.report()
+				report = s.transport.report.Load()
 			}
 			if t == raftpb.MsgHeartbeat {
 				s.peer.asked.CompareAndSwap(nil, new(time.Now()))

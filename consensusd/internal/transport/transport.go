@@ -20,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/services/lib/dial"
 	"github.com/quartet-kv/quartet/services/lib/errs"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // Receiver takes what peers send.
@@ -216,9 +217,9 @@ func (t *Transport) began(peer uint64) {
 	delete(t.mu.apart, peer)
 }
 
-// tooFar notes that a peer's build is too old for this one or, refused, that the peer has
-// said the reverse. The member whose build is the odd one ends: the first of a new release
-// that has skipped one, or the last of an old one. Of two members that is the new one.
+// tooFar records that a peer's release is too old for this one. If refused is true, the peer has said the reverse.
+// The member that differs from most others exits. That is the first member to skip a release, or the last one of an old
+// release. Of two members, the newer one exits.
 func (t *Transport) tooFar(peer uint64, refused bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -233,7 +234,11 @@ func (t *Transport) tooFar(peer uint64, refused bool) {
 		}
 	}
 	if others := len(t.roster.Load().peers); 2*n > others && (!refused || others > 1) {
-		t.receiver.Expelled(errs.ErrTooOld)
+		why := errs.ErrTooOld
+		if !refused {
+			why = fmt.Errorf("%w: %s", why, version.Advice)
+		}
+		t.receiver.Expelled(why)
 	}
 }
 

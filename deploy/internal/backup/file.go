@@ -22,7 +22,7 @@ import (
 //
 //	magic | length of the header (4 bytes, big-endian) | header (JSON) | contents (zstd) | SHA-256 of all previous bytes
 //
-// In version 2, the compressed contents are an age file. Other objects keep version 1, which release 0.2.0 reads.
+// In version 2, the compressed contents are an age file. Other objects have version 1.
 const (
 	magic            = "QUARTETB"
 	plainVersion     = 1

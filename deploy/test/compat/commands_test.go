@@ -38,36 +38,29 @@ const (
 // configFile is the configuration file in the directory of a cli.
 const configFile = "config.yaml"
 
-// TestCommandLine checks the recorded commands, flags, variables and keys. It starts no server.
+// TestCommandLine checks the commands, flags, variables and keys of the previous release. It starts no server.
 func TestCommandLine(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
-	checked := map[string]bool{} // the releases share most lines, and the newest release has the most
-	for _, path := range slices.Backward(recorded(t, commandsFile)) {
-		entries := map[string]map[string][]string{} // by command and kind
-		for _, line := range readLines(t, path) {
-			name, rest, _ := strings.Cut(line, ": ")
-			kind, fields, _ := strings.Cut(rest, " ")
-			if checked[line] && kind != kindConfigVariable { // the check of a key needs these variables
-				continue
-			}
-			checked[line] = true
-			if entries[name] == nil {
-				entries[name] = map[string][]string{}
-			}
-			entries[name][kind] = append(entries[name][kind], fields)
+	entries := map[string]map[string][]string{} // by command and kind
+	for _, line := range readLines(t, filepath.Join("testdata", previousRelease.name, commandsFile)) {
+		name, rest, _ := strings.Cut(line, ": ")
+		kind, fields, _ := strings.Cut(rest, " ")
+		if entries[name] == nil {
+			entries[name] = map[string][]string{}
 		}
-		for name, byKind := range entries {
-			t.Run(filepath.Base(filepath.Dir(path))+"/"+name, func(t *testing.T) {
-				c := cli{program: presentProgram(t), name: name, dir: t.TempDir()}
-				c.checkFlags(t, byKind[kindFlag])
-				c.checkVariables(t, byKind[kindVariable])
-				c.checkVariables(t, byKind[kindAlias])
-				c.checkClientVariables(t, byKind[kindClientVariable])
-				c.checkKeys(t, byKind[kindKey], byKind[kindConfigVariable])
-				c.checkIgnoredKeys(t, byKind[kindIgnoredKey])
-			})
-		}
+		entries[name][kind] = append(entries[name][kind], fields)
+	}
+	for name, byKind := range entries {
+		t.Run(name, func(t *testing.T) {
+			c := cli{program: presentProgram(t), name: name, dir: t.TempDir()}
+			c.checkFlags(t, byKind[kindFlag])
+			c.checkVariables(t, byKind[kindVariable])
+			c.checkVariables(t, byKind[kindAlias])
+			c.checkClientVariables(t, byKind[kindClientVariable])
+			c.checkKeys(t, byKind[kindKey], byKind[kindConfigVariable])
+			c.checkIgnoredKeys(t, byKind[kindIgnoredKey])
+		})
 	}
 }
 

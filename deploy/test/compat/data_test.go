@@ -103,7 +103,7 @@ func checkFixtures(t *testing.T, ofCompact bool) {
 		if strings.HasPrefix(filepath.Base(archive), compact) != ofCompact {
 			continue
 		}
-		if testing.Short() && !strings.HasPrefix(archive, "testdata/"+newestRelease.name+"/") {
+		if testing.Short() && !strings.HasPrefix(archive, "testdata/"+previousRelease.name+"/") {
 			continue
 		}
 		f := fixture(strings.TrimSuffix(archive, archiveExtension))

@@ -36,7 +36,7 @@ func TestUpgradeOfAKilledMember(t *testing.T) {
 
 func TestUpgradeOfAKilledMemberWithMuchData(t *testing.T) {
 	tier.Long.Require(t)
-	for _, from := range releases {
+	for _, from := range append(oldReleases, previousRelease) {
 		for _, engine := range engines {
 			for before, after := range map[string]string{"default": "small", "small": "default"} {
 				t.Run(fmt.Sprintf("%s/%s/%s to %s", from.name, engine, before, after), func(t *testing.T) {

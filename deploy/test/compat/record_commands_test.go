@@ -40,15 +40,10 @@ func (r *commandRecorder) add(kind string, fields ...string) {
 	r.lines = append(r.lines, r.name+": "+strings.Join(append([]string{kind}, fields...), " "))
 }
 
-// unlisted are the commands for users that no help lists.
-var unlisted = []string{
-	"quartet man", "quartet bench backup", "quartet bench counts", "quartet bench gateways", "quartet bench growth",
-	"quartet bench leases", "quartet bench meanwhile", "quartet bench migrate", "quartet bench scorecard",
-}
-
 // recordCommands walks the help of a program and returns the lines of commandsFile.
 func recordCommands(t *testing.T, program, source string) (lines []string) {
-	for queue := append([]string{"quartet"}, unlisted...); len(queue) > 0; queue = queue[1:] {
+	// No help lists the command man.
+	for queue := []string{"quartet", "quartet man"}; len(queue) > 0; queue = queue[1:] {
 		r := commandRecorder{cli: cli{program: program, name: queue[0], dir: t.TempDir()}, samples: map[string]string{}}
 		help, _, err := r.run(t, nil, "--help")
 		must(t, err)
@@ -146,7 +141,7 @@ func (r *commandRecorder) recordMember(t *testing.T, help, source string) {
 		}
 	}
 	find := func(file string, pattern *regexp.Regexp) [][]string {
-		text, err := os.ReadFile(filepath.Join(source, "deploy", "etcdflags", file))
+		text, err := os.ReadFile(filepath.Join(source, "deploy", "internal", "etcdflags", file))
 		must(t, err)
 		matches := pattern.FindAllStringSubmatch(string(text), -1)
 		if len(matches) == 0 {

@@ -54,7 +54,7 @@ func (g *Guard) renew(id auth.TokenID, now auth.Instant) int64 {
 
 func report(id auth.TokenID, expiry int64, now auth.Instant) *storepb.TokenExpiries_Token {
 	t := &storepb.TokenExpiries_Token{Id: id[:]}
-	t.Expiry, t.Remaining = now.Export(expiry)
+	t.Remaining = now.Export(expiry)
 	return t
 }
 
@@ -80,7 +80,7 @@ func (g *Guard) extendShared(ctx context.Context, t signedToken) bool {
 			continue
 		}
 		now := g.clock.Now()
-		if shared := now.Import(known.Tokens[0].Expiry, known.Tokens[0].Remaining); g.extend(t, shared) {
+		if shared := now.Import(known.Tokens[0].Remaining); g.extend(t, shared) {
 			g.extended.Extend(t.id, shared, now.Steady.Unix()) // extend records nothing if JWTs are configured
 			return true
 		}

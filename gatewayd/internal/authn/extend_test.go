@@ -23,20 +23,13 @@ const testTTL = 5 * time.Minute
 type tokenStores struct {
 	auth.Expiries
 	clock auth.Clock
-	// wallOnly ignores the remaining times, as release 0.2.0 does.
-	wallOnly atomic.Bool
 }
 
 func (s *tokenStores) Exchange(_ context.Context, tokens *storepb.TokenExpiries) <-chan *storepb.TokenExpiries {
 	for _, t := range tokens.Tokens {
 		id, now := auth.TokenID(t.Id), s.clock.Now()
-		if s.wallOnly.Load() {
-			s.Extend(id, t.Expiry, now.Wall.Unix())
-			t.Expiry = s.Get(id)
-			continue
-		}
-		s.Extend(id, now.Import(t.Expiry, t.Remaining), now.Steady.Unix())
-		t.Expiry, t.Remaining = now.Export(s.Get(id))
+		s.Extend(id, now.Import(t.Remaining), now.Steady.Unix())
+		t.Remaining = now.Export(s.Get(id))
 	}
 	responses := make(chan *storepb.TokenExpiries, 1)
 	responses <- tokens
@@ -207,15 +200,6 @@ func TestTokenIsValidAtAGatewayWhoseClockIsAhead(t *testing.T) {
 		time.Sleep(testTTL)
 		f.gateway = first
 		f.want(f.t.Context(), false, "idle, at the first gateway")
-	})
-}
-
-func TestTokensAreSharedThroughAnOlderStore(t *testing.T) {
-	withToken(t, func(f *tokenFixture) {
-		f.stores.wallOnly.Store(true)
-		f.useForAnHour(f.t.Context())
-		f.gateway = f.newGateway()
-		f.want(f.t.Context(), true, "at another gateway")
 	})
 }
 

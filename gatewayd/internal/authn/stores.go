@@ -29,7 +29,7 @@ func (a AllStores) Exchange(ctx context.Context, tokens *storepb.TokenExpiries) 
 	return responses
 }
 
-// exchange calls one store. A store of release 0.1.0 refuses the request, and so returns no tokens.
+// exchange sends expiries to one store, and returns those that the store knows.
 func (a AllStores) exchange(ctx context.Context, member uint64, tokens *storepb.TokenExpiries) (*storepb.TokenExpiries, error) {
 	body, err := proto.Marshal(tokens)
 	if err != nil {

@@ -41,7 +41,7 @@ func Abbreviate(settings map[string]string) map[string]string {
 }
 
 // Differences returns one sentence for each setting in which the gateway differs from a member. A setting that no
-// member has is compared with the registered gateways. A gateway of release 0.4.0 or older has no differences.
+// member has is compared with the registered gateways.
 func Differences(view cluster.View, g *logpb.Gateway, registered []*logpb.Gateway) []string {
 	var all []string
 	for _, flag := range slices.Concat(Flags, ComparedFlags) {

@@ -5,7 +5,7 @@
 //
 // Each consensusd sends the settings of its member in its status. No gateway can start without such a status, so
 // inheritance needs no quorum, store or registration. A member without a gateway sends only its election timeout and its
-// payload limit. A member of release 0.4.0 or older sends nothing.
+// payload limit.
 //
 // A gateway inherits once, before it serves clients. If the members disagree, it takes the most common value. Gateways
 // never inherit from each other, because a value would then outlive the flag that has set it.
@@ -18,7 +18,7 @@
 // # Guards
 //
 // A guard is a setting that protects a client port. Each gateway, also inside a member, registers the set of what each
-// guard admits. A guard is weaker if it admits something that another gateway refuses. Release 0.6.0 registers no guards.
+// guard admits. A guard is weaker if it admits something that another gateway refuses.
 //
 // A weaker guard is reported. A separate gateway also refuses to serve with it, if the guard keeps clients out and the
 // operator has not set its flag (enforce.go). For that check, each member adds its guards to its status.

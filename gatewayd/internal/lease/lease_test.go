@@ -52,7 +52,7 @@ type lessor struct {
 	hold chan struct{}
 	// broken, when set, is the error of every call while the lessor is not primary.
 	broken error
-	// revision is that of TimeToLive. Releases up to 0.6.0 send 0.
+	// revision is that of TimeToLive.
 	revision int64
 }
 
@@ -349,7 +349,6 @@ func TestTimeToLiveReadsAStoreOnlyIfTheLessorIsNotEnough(t *testing.T) {
 		"lease":                {id: 2, lessorRevision: 14, floor: 14, ttl: 19, granted: 20, revision: 14},
 		"no lease":             {id: 99, lessorRevision: 14, ttl: -1, revision: 14},
 		"keys":                 {id: 2, lessorRevision: 14, keys: true, ttl: 19, granted: 20, revision: atStore},
-		"older release":        {id: 2, ttl: 19, granted: 20, revision: atStore},
 		"old revision":         {id: 2, lessorRevision: 14, floor: atStore, ttl: 19, granted: 20, revision: atStore},
 		"no lessor":            {id: 2, down: true, err: rpctypes.ErrGRPCUnhealthy},
 		"no primary, no lease": {id: 99, down: true, claiming: true, ttl: -1, revision: atStore},

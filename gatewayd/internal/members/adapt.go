@@ -27,8 +27,7 @@ func dialedAddress(ctx context.Context) string {
 // If a listed URL has the dialed host, a client that has dialed a loopback address gets the loopback URLs, and any
 // other client gets the other URLs. Otherwise the client has come through a forwarded port or a balancer, and gets
 // the dialed address instead of each URL. The list stays unchanged if dialed is not a host:port. It also stays unchanged
-// for an unusableURL, which some clients send because they name their first endpoint on every connection. The
-// unusableURL of release 0.5.0 has port 0.
+// for an unusableURL, which some clients send because they name their first endpoint on every connection.
 //
 // A member without a suitable URL keeps its URLs. A health check of the cluster would otherwise skip that member, and
 // Sync could leave a client without endpoints.

@@ -32,7 +32,7 @@ func (l *Lessor) startProbe(ctx context.Context, member uint64) {
 		var status *leasepb.Status
 		err := l.observe(observing, stop, member, interval)
 		if observing.Err() == nil {
-			// The call reveals whether a broken stream means a dead process. Releases up to 0.3.0 have only the call.
+			// The call reveals whether a broken stream means a dead process.
 			status, err = l.askStatus(observing, member)
 		}
 		if err != nil {

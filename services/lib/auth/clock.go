@@ -38,18 +38,13 @@ func (i Instant) Earliest() time.Time { return i.Wall.Add(min(0, i.Steady.Sub(i.
 // Latest returns the later of the two times.
 func (i Instant) Latest() time.Time { return i.Wall.Add(max(0, i.Steady.Sub(i.Wall))) }
 
-// Export converts an expiry in steady seconds for another process. Both results are 0 if it has passed.
-func (i Instant) Export(steady int64) (wall, remaining int64) {
-	if remaining = steady - i.Steady.Unix(); remaining <= 0 {
-		return 0, 0
-	}
-	return i.Wall.Unix() + remaining, remaining
-}
+// Export converts an expiry in steady seconds to the seconds that remain, for another process. It returns 0 if none remain.
+func (i Instant) Export(steady int64) (remaining int64) { return max(0, steady-i.Steady.Unix()) }
 
-// Import is the inverse of Export. It uses the wall time only for a sender of release 0.2.0, which omits remaining.
-func (i Instant) Import(wall, remaining int64) (steady int64) {
+// Import is the inverse of Export. It returns 0 for an expiry that has passed.
+func (i Instant) Import(remaining int64) (steady int64) {
 	if remaining == 0 {
-		remaining = wall - i.Wall.Unix()
+		return 0
 	}
 	return i.Steady.Unix() + remaining
 }

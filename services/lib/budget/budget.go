@@ -82,7 +82,7 @@ func (p Policy) apply(flag int64, cgroupLimit func() (uint64, error), log *slog.
 	}
 	log.Info("memory budget", "budget", Format(planned), "source", source, "soft_limit", softLimit)
 	if p.Check(budget) != nil {
-		// Release 0.1.0 started under such a limit, so this is not an error.
+		// The process may still work under such a limit, so this is not an error.
 		log.Warn("the memory budget is below the minimum; the process may run out of memory under load",
 			"budget", Format(budget), "minimum", Format(p.Min))
 	}

@@ -329,9 +329,6 @@ func OnlyHere(a net.Addr) bool {
 	return !ok || tcp.IP.IsLoopback()
 }
 
-// Listen opens a peer listener on host:port or unix:path that logs to the default logger.
-func Listen(addr string) (net.Listener, error) { return ListenFor(socket.Peer, addr, slog.Default()) }
-
 // ListenFor opens host:port or unix:path with the connection limit of the given kind.
 func ListenFor(kind socket.Kind, addr string, log *slog.Logger) (net.Listener, error) {
 	lis, err := socket.ListenFor(kind, addr, log)
@@ -339,15 +336,6 @@ func ListenFor(kind socket.Kind, addr string, log *slog.Logger) (net.Listener, e
 		return nil, fmt.Errorf("listen on %s: %w", addr, err)
 	}
 	return lis, nil
-}
-
-// ServeMetrics serves /metrics of registry at addr until ctx ends.
-func ServeMetrics(ctx context.Context, addr string, registry *prometheus.Registry) error {
-	lis, err := ListenFor(socket.Metrics, addr, slog.Default())
-	if err != nil {
-		return err
-	}
-	return serveMetrics(ctx, lis, registry)
 }
 
 func serveMetrics(ctx context.Context, lis net.Listener, registry *prometheus.Registry) error {

@@ -68,11 +68,8 @@ func RenameIn[F File](disk FS[F], from, to string) error {
 	return SyncDirIn(disk, oldParent)
 }
 
-// SyncDir returns when the creations, renames and removals in a directory are on disk. It skips a directory that the
+// SyncDirIn returns when the creations, renames and removals in a directory are on disk. It skips a directory that the
 // process has no permission to read, such as the parent of a data directory, because a sync needs that permission.
-func SyncDir(dir string) error { return SyncDirIn(osFS{}, dir) }
-
-// SyncDirIn is SyncDir on the given file system.
 func SyncDirIn[F File](disk FS[F], dir string) error {
 	d, err := disk.OpenDir(dir)
 	if errors.Is(err, fs.ErrPermission) {

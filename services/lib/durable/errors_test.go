@@ -22,7 +22,7 @@ func TestRenameReturnsTheErrorOfEitherParent(t *testing.T) {
 
 func TestMissingPathIsAnError(t *testing.T) {
 	missing := filepath.Join(t.TempDir(), "missing")
-	for name, err := range map[string]error{"SyncDir": SyncDir(missing), "Rename": Rename(missing, missing+TempSuffix)} {
+	for name, err := range map[string]error{"SyncDir": SyncDirIn(osFS{}, missing), "Rename": Rename(missing, missing+TempSuffix)} {
 		if !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s returned %v", name, err)
 		}

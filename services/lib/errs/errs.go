@@ -53,7 +53,7 @@ var (
 	ErrLogTruncated = status.Error(codes.OutOfRange, "quartet: position is below the kept log")
 
 	// ErrMemberRemoved is what a consensusd that was removed from the cluster hears
-	// from its former peers, and ends with. Release 0.1.0 recognizes it by its text, so the text
+	// from its former peers, and ends with. Release 0.9.0 recognizes it by its text, so the text
 	// must not change. Operators see another message; see consensusd.Run.
 	ErrMemberRemoved = status.Error(codes.PermissionDenied, "quartet: this member was removed from the cluster for good; a new one needs an empty data directory")
 

@@ -40,39 +40,3 @@ func (k *Keyspace) Restore(b Blocks) {
 	k.mu.saved = &index{firsts: b.Firsts, counts: b.Counts, block: k.config.indexBlock, full: make(map[string]struct{})}
 	k.mu.saved.sum()
 }
-
-// BlockStart returns the first key of the first block that begins at or above key. ok is false if
-// there is no such block, or if the keyspace does not count by blocks.
-func (k *Keyspace) BlockStart(key []byte) (first []byte, ok bool) {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	firsts := k.mu.blockFirsts()
-	i, _ := slices.BinarySearch(firsts, text(key))
-	if i == len(firsts) {
-		return nil, false
-	}
-	return []byte(firsts[i]), true
-}
-
-// BlockOf returns the first key of the block that holds key. It is empty if the keyspace does not
-// count by blocks.
-func (k *Keyspace) BlockOf(key []byte) []byte {
-	k.mu.RLock()
-	defer k.mu.RUnlock()
-	firsts := k.mu.blockFirsts()
-	if len(firsts) == 0 {
-		return []byte{}
-	}
-	return []byte(firsts[blockOf(firsts, text(key))])
-}
-
-// blockFirsts returns the block boundaries that Count uses.
-func (s *state) blockFirsts() []string {
-	switch {
-	case s.partial():
-		return s.index.firsts
-	case s.saved != nil:
-		return s.saved.firsts
-	}
-	return nil
-}

@@ -349,8 +349,3 @@ func (s *state) spend(c *Config) {
 		}
 	}
 }
-
-// Prefetch does nothing.
-//
-// Deprecated: No result depended on it, so remove the call.
-func (k *Keyspace) Prefetch([][]byte) {}

@@ -19,7 +19,7 @@ type History struct {
 	// Epoch is 0 if it is unknown, as in an empty store.
 	Epoch Epoch
 	// ID is a random number. The first leader commits it, and a forced recovery replaces it. It
-	// is 0 before that commit, and in daemons of release 0.1.0.
+	// is 0 before that commit.
 	ID uint64
 	// Seed is a hash of the restored or imported data from which the log began. It distinguishes
 	// logs that have no ID yet. It is 0 if the log began empty, or if it is unknown: only a
@@ -30,7 +30,7 @@ type History struct {
 // HistoryOf returns the history that a member's status describes.
 func HistoryOf(s *consensuspb.Status) History {
 	h := History{Epoch: Epoch(s.GetEpoch()), ID: s.GetHistory(), Seed: s.GetSeed()}
-	// Release 0.1.0 does not set Status.History, but it preserves the field in the member rows.
+	// Metadata that release 0.1.0 has saved has the ID only in the member rows.
 	for _, m := range s.GetMembers() {
 		if h.ID == 0 {
 			h.ID = m.History

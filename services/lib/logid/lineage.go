@@ -24,7 +24,7 @@ type Lineage struct {
 	last        Index
 }
 
-// leadership describes the entries of one term. first is the first known entry. id is 0 if it is unknown, as for a leader
+// leadership describes the entries of one term. first is the first known entry. id is 0 if it is unknown, as in the entries
 // of release 0.4.0 or older.
 type leadership struct {
 	first Index

@@ -20,17 +20,11 @@ var Release = "0.10.0-dev"
 // They are text so that a linker can set them (-X), as tests of upgrades do.
 var (
 	protocol = "6"
-	oldest   = "1"
+	oldest   = "5"
 )
 
 // CompactorTxn is the protocol version that added the command logpb.Command_COMPACTOR_TXN.
 const CompactorTxn = 2
-
-// SelfHeal is the protocol version from which a member may replace itself.
-const SelfHeal = 2
-
-// Failover is the protocol version from which a member relays calls to the leader, and reports the speed of its disk.
-const Failover = 2
 
 // CommandsV2 is the protocol version that added logpb.Command_TXN_V2 and logpb.Command_LEASE_EXPIRE_V2.
 const CommandsV2 = 3

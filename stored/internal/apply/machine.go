@@ -138,8 +138,7 @@ func (m *Machine) Sessions() []outcome.Effect { return m.sessions.effects() }
 // Apply applies one response of Deliver. An error is fatal: the store and the
 // log do not fit together, or the rows cannot be read or written.
 func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
-	// A store with data never returns to an earlier epoch. A consensusd of release 0.5.0 or older does not check that for a
-	// restored store.
+	// A store with data never returns to an earlier epoch.
 	if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch) < m.history.Epoch {
 		return nil, fmt.Errorf("%w: the log has epoch %d, but the store has epoch %d", errs.ErrLogMismatch, r.Epoch, m.history.Epoch)
 	}
@@ -174,7 +173,7 @@ func (m *Machine) Apply(r *consensuspb.DeliverResponse) (*Effects, error) {
 }
 
 // followLineage extends the lineage to the present position, if the log describes that. changed is nil unless the log's
-// leaderships have changed. A log of release 0.4.0 or older describes nothing.
+// leaderships have changed.
 func (m *Machine) followLineage(changed *logpb.Lineage) {
 	if changed != nil {
 		m.followed = logid.LineageFromProto(changed)

@@ -45,11 +45,11 @@ type report struct {
 }
 
 // Report replaces the state of one gateway, adds its load, and returns the digest of the registrations.
-func (b *Board) Report(ctx context.Context, state *storepb.GatewayState) (*storepb.ReportStateResponse, error) {
+func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb.ReportStateResponse, error) {
 	state = proto.CloneOf(state) // a caller in this process shares the message
 	if state.Load != nil {
 		state.Load.Gateway = state.Name
-		_, _ = b.Loads.Post(ctx, state.Load) // a refused load is missing from quartet top, and the state still counts
+		_ = b.Loads.Post(state.Load) // a refused load is missing from quartet top, and the state still counts
 		state.Load = nil
 	}
 	b.keep(state)
@@ -78,7 +78,7 @@ func (b *Board) keep(state *storepb.GatewayState) {
 }
 
 // States returns the states that have not expired, each with its age, and the loads on request.
-func (b *Board) States(ctx context.Context, req *storepb.StatesRequest) (_ *storepb.StatesResponse, err error) {
+func (b *Board) States(_ context.Context, req *storepb.StatesRequest) (*storepb.StatesResponse, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	maps.DeleteFunc(b.reports, func(_ string, r report) bool { return time.Since(r.received) > stateTTL })
@@ -89,7 +89,7 @@ func (b *Board) States(ctx context.Context, req *storepb.StatesRequest) (_ *stor
 		resp.States = append(resp.States, state)
 	}
 	if req.GetWithLoads() {
-		resp.Loads, err = b.Loads.List(ctx, &storepb.ListLoadRequest{})
+		resp.Loads = b.Loads.List()
 	}
-	return resp, err
+	return resp, nil
 }

@@ -35,7 +35,7 @@ var ErrDiverged = errors.New("the store's hash or revision differs from that of 
 type Position struct {
 	Index             uint64
 	Revision, Compact int64
-	// Chain is the chained hash of all commands up to Index. It is 0 for a store of release 0.5.0 or older.
+	// Chain is the chained hash of all commands up to Index.
 	Chain uint64
 }
 
@@ -47,7 +47,7 @@ func (p Position) contradicts(o Position) bool {
 	if p.Index < o.Index {
 		return p.Revision > o.Revision || p.Compact > o.Compact
 	}
-	return p.Revision != o.Revision || p.Compact != o.Compact || (p.Chain != o.Chain && p.Chain != 0 && o.Chain != 0)
+	return p.Revision != o.Revision || p.Compact != o.Compact || p.Chain != o.Chain
 }
 
 // Hash is the hash of one revision. It is zero if the store has not reached that revision, or has compacted it.

@@ -37,7 +37,6 @@ func TestJudge(t *testing.T) {
 		{"the peers lag by entries without a revision", both(at(99, 50, 4, 9)), 3, unsuspicious},
 		{"this one lags", both(at(500, 400, 300, 9)), 3, unsuspicious},
 		{"between the two positions", both(at(105, 53, 4, 9)), 3, unsuspicious},
-		{"release 0.5.0", both(at(100, 50, 4, 0)), 3, unsuspicious},
 
 		{"an extra revision", both(at(100, 49, 4, 0)), 3, diverged},
 		{"a missing revision", both(at(110, 56, 4, 0)), 3, diverged},

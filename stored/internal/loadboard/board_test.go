@@ -17,7 +17,7 @@ func TestBoardIsBounded(t *testing.T) {
 		var b Board
 		post := func(gateway string, report []byte, keep uint32, want codes.Code) {
 			t.Helper()
-			if _, err := b.Post(t.Context(), &storepb.PostLoadRequest{Gateway: gateway, Report: report, Keep: keep, TtlSeconds: 5}); status.Code(err) != want {
+			if err := b.Post(&storepb.PostLoadRequest{Gateway: gateway, Report: report, Keep: keep, TtlSeconds: 5}); status.Code(err) != want {
 				t.Fatalf("got %v, want %v", err, want)
 			}
 		}
@@ -26,11 +26,11 @@ func TestBoardIsBounded(t *testing.T) {
 		}
 		post("b", nil, 0, codes.InvalidArgument)
 		post("b", make([]byte, bytesMax), 2, codes.ResourceExhausted)
-		if got, _ := b.List(t.Context(), nil); len(got.Gateways) != 1 || string(bytes.Join(got.Gateways[0].Reports, nil)) != "23" {
+		if got := b.List(); len(got.Gateways) != 1 || string(bytes.Join(got.Gateways[0].Reports, nil)) != "23" {
 			t.Errorf("got %v, want the last two reports of a", got)
 		}
 		time.Sleep(6 * time.Second)
-		if got, _ := b.List(t.Context(), nil); len(got.Gateways) != 0 {
+		if got := b.List(); len(got.Gateways) != 0 {
 			t.Errorf("after the TTL: %v", got)
 		}
 	})

@@ -20,18 +20,12 @@ type stream struct {
 	refused []Outcome     // guarded by the hub
 }
 
-// closedLinger is how long a stream stays open after its session was closed. In that time it
-// delivers the refusals of commands that were in flight. Proposers of release 0.1.0 retry a command
-// in a new session only after such a refusal.
-const closedLinger = 2 * time.Second
-
 // Applied waits until the store has applied an index (errs.ErrNotReady when ctx
 // ends before).
 type Applied func(ctx context.Context, index uint64) error
 
-// Serve runs one Outcomes call until its context ends. It waits for a session
-// that this store has not opened yet; one that is not open, or no more, ends
-// with errs.ErrUnknownSession after what is known of it was sent.
+// Serve runs one Outcomes call until its context ends. It waits for a session that this store has not opened yet. If the
+// session is unknown or closed, the call ends with errs.ErrUnknownSession after the session's last outcome.
 func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[storepb.OutcomeBatch], applied Applied) error {
 	ctx := g.Context()
 	q, err := h.find(ctx, req, applied)
@@ -43,25 +37,17 @@ func (h *Hub) Serve(req *storepb.OutcomesRequest, g grpc.ServerStreamingServer[s
 		return err
 	}
 	defer h.detach(q, s)
-	// closed is only set before a call of next, so the stream ends after the last outcome.
-	closed := h.isClosed(q)
-	var linger <-chan time.Time
 	delayed := false // the last batch had a delay
 	for first := true; ; first = false {
+		closed := h.isClosed(q) // read before next, so that the stream ends after the last outcome
 		batch, pending := h.next(q, s)
 		delayBegins := batch.DelayMs > 0 && !delayed
 		if len(pending) == 0 && !first && !delayBegins {
 			if closed {
 				return errs.ErrUnknownSession
 			}
-			if linger == nil && h.isClosed(q) {
-				linger = time.After(closedLinger)
-			}
 			select {
 			case <-s.wake:
-				continue
-			case <-linger:
-				closed = true
 				continue
 			case <-ctx.Done():
 				return ctx.Err()

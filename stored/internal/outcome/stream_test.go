@@ -5,7 +5,6 @@ import (
 	"errors"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
@@ -64,11 +63,9 @@ func TestIdleStreamEndsAfterTheLastOutcomeOfAnEvictedSession(t *testing.T) {
 		synctest.Wait()
 		h.Apply([]Effect{{Kind: Decided, Session: 7, Outcome: Outcome{Seq: 1}}, {Kind: Closed, Session: 7}}, nil, 1)
 		synctest.Wait()
-		h.Apply([]Effect{{Kind: Refused, Session: 7, Outcome: Outcome{Seq: 2}}}, nil, 1)
-		time.Sleep(time.Minute) // synctest's clock
 		select {
 		case err := <-ended:
-			if !errors.Is(err, errs.ErrUnknownSession) || len(stream.outcomes) != 2 {
+			if !errors.Is(err, errs.ErrUnknownSession) || len(stream.outcomes) != 1 {
 				t.Errorf("the stream ended with %v after %d outcomes", err, len(stream.outcomes))
 			}
 		default:

@@ -16,7 +16,7 @@
 //  1. The ring is contiguous: each batch names the position of the preceding batch.
 //  2. A follower receives every batch after its position, or errs.ErrFollowBehind. The bus may lose
 //     batches, and its subscribers detect the gap from the positions. A batch whose events were too large
-//     to keep has a summary of its keys instead. It ends the followers of older releases with that error.
+//     to keep has a summary of its keys instead.
 //  3. No reader of the ring can block the pipeline.
 //  4. While nothing is applied, the publisher and each follower's stream send a heartbeat every
 //     HeartbeatEvery.

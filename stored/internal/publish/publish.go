@@ -148,9 +148,6 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 			return errs.ErrFollowBehind
 		}
 		for _, b := range v.batches {
-			if b.Pull && !req.Summaries {
-				return errs.ErrFollowBehind
-			}
 			if err := g.Send(b); err != nil {
 				return err
 			}

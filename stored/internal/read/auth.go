@@ -70,8 +70,8 @@ func (s *Server) evaluateTokens(body []byte, result *storepb.ReadResult) (err er
 		if len(t.Id) != len(auth.TokenID{}) {
 			return errMalformed
 		}
-		s.tokens.Extend(auth.TokenID(t.Id), now.Import(t.Expiry, t.Remaining), now.Steady.Unix())
-		t.Expiry, t.Remaining = now.Export(s.tokens.Get(auth.TokenID(t.Id)))
+		s.tokens.Extend(auth.TokenID(t.Id), now.Import(t.Remaining), now.Steady.Unix())
+		t.Remaining = now.Export(s.tokens.Get(auth.TokenID(t.Id)))
 	}
 	result.Revision = s.state.View().Revision
 	result.Body, err = proto.Marshal(&all)

@@ -218,7 +218,7 @@ func TestOnlyAReportExtendsAToken(t *testing.T) {
 		for _, want := range []int64{60, 30, 0} {
 			var got storepb.TokenExpiries
 			must(t, proto.Unmarshal(exchange(`tokens {id: "an unknown token"} tokens {id: "a reported token"}`).Body, &got))
-			if len(got.Tokens) != 2 || got.Tokens[0].Expiry != 0 || got.Tokens[1].Remaining != want {
+			if len(got.Tokens) != 2 || got.Tokens[0].Remaining != 0 || got.Tokens[1].Remaining != want {
 				t.Errorf("got %v, want %d seconds for the second token only", &got, want)
 			}
 			time.Sleep(30 * time.Second) // synctest's clock

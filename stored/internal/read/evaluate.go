@@ -81,9 +81,6 @@ func (s *Server) finish(ctx context.Context, r *storepb.ReadRequest, result *sto
 	result.Id = r.Id
 	if errors.Is(err, errLarge) || errors.Is(err, mvcc.ErrLongWalk) {
 		result.Large, result.Body = true, nil
-		if r.Kind == storepb.ReadRequest_LEASE { // an older gateway would report a lease without keys
-			result.Error = errs.Text(errs.ErrAnswerTooLarge)
-		}
 		return
 	}
 	if err != nil {

@@ -110,7 +110,7 @@ type Session struct {
 }
 
 // HistoryIDKey is the key of the row that holds the history ID. It is not part of the meta row,
-// because release 0.1.0 must be able to read a meta row that it gets in a state transfer.
+// because the encoding of the meta row is part of the chained hash, and so must not change.
 func HistoryIDKey() []byte { return []byte{PrefixMeta, 'h'} }
 
 // Compaction is the latest compaction that a store has recorded. Release 0.1.0 compacts without

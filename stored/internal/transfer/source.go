@@ -110,7 +110,7 @@ func (r *Receiver) Peers(ctx context.Context) ([]Peer, *consensuspb.Status, erro
 // Sources returns the peers that are serving, have applied an index, and have no entry that the cluster has abandoned. local is
 // the status of the local member.
 //
-// If that member or its leader runs release 0.4.0 or older, the cluster's log is unknown. The confirmed stores are then
+// If that status has no lineage, the cluster's log is unknown. The confirmed stores are then
 // the sources. If there is none, all stores are, because a new leader may need the copy before it can commit.
 func Sources(peers []Peer, local *consensuspb.Status, index logid.Index) []Peer {
 	sources := slices.DeleteFunc(slices.Clone(peers), func(p Peer) bool {
