@@ -31,6 +31,9 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 )
 
+// relayWaitMax limits a test's wait for the relay.
+const relayWaitMax = time.Minute
+
 // relayFixture is a TLS port with a relay, and a gRPC client that offers both h2 and http/1.1.
 type relayFixture struct {
 	ctx  context.Context
@@ -39,6 +42,8 @@ type relayFixture struct {
 	conn *grpc.ClientConn
 	// requests counts the requests that have reached the HTTP server.
 	requests *atomic.Int32
+	// stalled cancels ctx after relayWaitMax. A long test resets it after each step.
+	stalled *time.Timer
 }
 
 // newRelayFixture calls onCall with the server's context of every unary call.
@@ -73,7 +78,8 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 	if !servesHTTP {
 		p.HTTP.Close()
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithCancel(t.Context())
+	stalled := time.AfterFunc(relayWaitMax, cancel)
 	var servers sync.WaitGroup
 	servers.Go(func() { p.Run(ctx) })
 	servers.Go(func() { g.Serve(p.GRPC) })
@@ -88,7 +94,7 @@ func newRelayFixture(t *testing.T, servesHTTP bool, onCall func(context.Context)
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	return &relayFixture{ctx, l.Addr().String(), clientTLS, conn, requests}
+	return &relayFixture{ctx, l.Addr().String(), clientTLS, conn, requests, stalled}
 }
 
 func (f *relayFixture) check(service string) error {
@@ -205,6 +211,7 @@ func TestRelayCarriesThousandsOfStreams(t *testing.T) {
 	var connections sync.Map
 	f := newRelayFixture(t, true, func(ctx context.Context) { connections.Store(listener.ConnContext(ctx), true) })
 	for i := range streams {
+		f.stalled.Reset(relayWaitMax)
 		stream, err := healthpb.NewHealthClient(f.conn).Watch(f.ctx, &healthpb.HealthCheckRequest{})
 		if err == nil {
 			_, err = stream.Recv()
