@@ -190,7 +190,7 @@ func (t *tree) imports(path string, f *ast.File) {
 			continue
 		}
 		other, _, _ := strings.Cut(target, "/")
-		if other == "stored" && storedLayer(target) > storedLayer(t.rel(path)) && !strings.HasSuffix(path, "_test.go") {
+		if module == "stored" && other == module && storedLayer(target) > storedLayer(t.rel(path)) && !strings.HasSuffix(path, "_test.go") {
 			t.report(path, "%s is in a higher layer (see storedLayers in deploy/test/lint)", target)
 		}
 		if other == "services" && isLibrary(t.rel(path)) && !isLibrary(target) {
