@@ -9,6 +9,3 @@ const (
 	RoleLeased     = mtls.RoleLeased
 	RoleGatewayd   = mtls.RoleGatewayd
 )
-
-// Allowed reports whether a caller with the given roles may call a gRPC method ("/service/method").
-func Allowed(method string, roles []string) bool { return mtls.Allowed(method, roles) }

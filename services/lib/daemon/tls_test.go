@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/logpb"
 	_ "github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/internal/mtls"
 	"github.com/quartet-kv/quartet/services/lib/certs"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/dial"
@@ -145,8 +146,8 @@ func TestEveryMethodHasCallers(t *testing.T) {
 			for k := range service.Methods().Len() {
 				found++
 				full := "/" + string(service.FullName()) + "/" + string(service.Methods().Get(k).Name())
-				if !daemon.Allowed(full, everybody) || daemon.Allowed(full, nil) {
-					t.Errorf("%s: all may %t, nobody may %t", full, daemon.Allowed(full, everybody), daemon.Allowed(full, nil))
+				if !mtls.Allowed(full, everybody) || mtls.Allowed(full, nil) {
+					t.Errorf("%s: all may %t, nobody may %t", full, mtls.Allowed(full, everybody), mtls.Allowed(full, nil))
 				}
 			}
 		}
@@ -196,7 +197,7 @@ func TestWhatOnlySomeRolesMay(t *testing.T) {
 		"/quartet.store.v1.Store/Export":          "stored",
 	} {
 		roles := []string{daemon.RoleConsensusd, daemon.RoleStored, daemon.RoleLeased, daemon.RoleGatewayd, "nats"}
-		roles = slices.DeleteFunc(roles, func(r string) bool { return !daemon.Allowed(method, []string{r}) })
+		roles = slices.DeleteFunc(roles, func(r string) bool { return !mtls.Allowed(method, []string{r}) })
 		if got := strings.Join(roles, " "); got != want {
 			t.Errorf("%s is for %s", method, got)
 		}
