@@ -24,7 +24,9 @@ const (
 	waitingBytesMax = 16 << 10
 )
 
-// checkWaiting returns an error with the reasons if some endpoints wait for a Raft log and the others are down.
+var errWaiting = errors.New("no member serves clients")
+
+// checkWaiting returns errWaiting with the reasons if some endpoints wait for a Raft log and the others are down.
 // It uses HTTP, because a waiting endpoint does not respond to gRPC.
 func checkWaiting(c clientv3.Config) error {
 	ctx, cancel := context.WithTimeout(context.Background(), waitingCheckMax)
@@ -53,7 +55,7 @@ func checkWaiting(c clientv3.Config) error {
 		return nil
 	}
 	slices.Sort(reasons)
-	return fmt.Errorf("no member serves clients at %s:\n%s", strings.Join(c.Endpoints, ","), strings.Join(slices.Compact(reasons), "\n"))
+	return fmt.Errorf("%w at %s:\n%s", errWaiting, strings.Join(c.Endpoints, ","), strings.Join(slices.Compact(reasons), "\n"))
 }
 
 // getFromEndpoint sends an HTTP request to a client endpoint. The caller must close the body of the response.

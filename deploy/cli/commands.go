@@ -28,7 +28,7 @@ func addCommands(root *cobra.Command) {
 	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand(), balancerCommand())
 	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), benchCommand())
 	group("data", "Data, Backup and Repair Commands:", keysCommand(), snapshotCommand(), backupCommand(), storeCommand(), logCommand())
-	root.AddCommand(certsCommand(), replaceTokenKeyCommand(), checkEnvCommand(), composeMemberCommand(), composeSetAsideCommand(), manCommand(), versionCommand())
+	root.AddCommand(certsCommand(), replaceTokenKeyCommand(), checkEnvCommand(), composeAskCommand(), composeMemberCommand(), composeSetAsideCommand(), manCommand(), versionCommand())
 	acceptSpellings(root)
 }
 

@@ -44,10 +44,7 @@ func memberTools() []*cobra.Command {
 	promotion := t.command("promote NAME|ID", "Promote a learner to a voter", 1, func(cmd *cobra.Command, args []string) error {
 		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberPromote(ctx, id); return err })
 	})
-	remove := t.command("remove NAME|ID", "Remove a member from the cluster permanently", 1, func(cmd *cobra.Command, args []string) error {
-		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberRemove(ctx, id); return err })
-	})
-	return []*cobra.Command{add, acceptEndpoints(list), promotion, remove, t.replaceCommand(), retainCommand(), okToStopCommand(), restartOrderCommand(), recoverCommand()}
+	return []*cobra.Command{add, acceptEndpoints(list), promotion, t.removeCommand(), t.replaceCommand(), retainCommand(), okToStopCommand(), restartOrderCommand(), recoverCommand()}
 }
 
 // memberTool asks a cluster by its endpoints.
@@ -67,6 +64,12 @@ func (t *memberTool) command(use, short string, args int, run func(*cobra.Comman
 	return cmd
 }
 
+func (t *memberTool) removeCommand() *cobra.Command {
+	return t.command("remove NAME|ID", "Remove a member from the cluster permanently", 1, func(cmd *cobra.Command, args []string) error {
+		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberRemove(ctx, id); return err })
+	})
+}
+
 func (t *memberTool) members(ctx context.Context) ([]*pb.Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, askMax)
 	defer cancel()
@@ -77,7 +80,9 @@ func (t *memberTool) members(ctx context.Context) ([]*pb.Member, error) {
 	return resp.Members, nil
 }
 
-// find is the member of a name, or of an id in hex.
+var errNotListed = errors.New("not found")
+
+// find returns the member with a name or a hexadecimal ID. Its error wraps errNotListed.
 func find(members []*pb.Member, wanted string) (*pb.Member, error) {
 	id, hexErr := strconv.ParseUint(wanted, 16, 64)
 	for _, m := range members {
@@ -85,7 +90,7 @@ func find(members []*pb.Member, wanted string) (*pb.Member, error) {
 			return m, nil
 		}
 	}
-	return nil, fmt.Errorf("member %s not found; `quartet member list` shows the names and IDs", wanted)
+	return nil, fmt.Errorf("member %s %w; `quartet member list` shows the names and IDs", wanted, errNotListed)
 }
 
 func (t *memberTool) each(cmd *cobra.Command, wanted string, do func(context.Context, uint64) error) error {
@@ -114,17 +119,22 @@ func (t *memberTool) list(cmd *cobra.Command) error {
 	w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "ID\tNAME\tROLE\tPEERS\tCLIENTS")
 	for _, m := range members {
-		role := "voter"
-		switch {
-		case m.IsLearner:
-			role = "learner"
-		case m.Name == "":
-			role = "unstarted"
-		}
 		urls := keytext.HidePasswords(strings.Join(m.PeerURLs, ",") + "\t" + strings.Join(m.ClientURLs, ","))
-		fmt.Fprintf(w, "%x\t%s\t%s\t%s\n", m.ID, m.Name, role, urls)
+		fmt.Fprintf(w, "%x\t%s\t%s\t%s\n", m.ID, m.Name, listedRole(m), urls)
 	}
 	return w.Flush()
+}
+
+// listedRole returns the role that the member list shows for m.
+func listedRole(m *pb.Member) string {
+	switch {
+	case m.IsLearner:
+		return "learner"
+	case m.Name == "":
+		return "unstarted"
+	default:
+		return "voter"
+	}
 }
 
 // checkJoinable refuses a cluster whose members share one process. Their peer URLs name no network address.

@@ -27,9 +27,16 @@ var refusals = []string{
 	"remote error: tls: bad certificate", "remote error: tls: unknown certificate authority",
 }
 
-// awaitHealth waits for the verdict Healthy, and returns what await does.
+// degradedError is the problem of a cluster with the verdict Degraded.
+type degradedError struct{ error }
+
+// awaitHealth waits for the verdict Healthy, and returns what await does. If the last verdict is Degraded, the error
+// wraps a degradedError.
 func awaitHealth(ctx context.Context, limit time.Duration, ask func(context.Context) (*gatewaypb.Cluster, error)) (*gatewaypb.Cluster, error) {
 	last, err := await(ctx, limit, ask, func(_ context.Context, c *gatewaypb.Cluster) error {
+		if c.Verdict.State == "Degraded" {
+			return degradedError{errors.New(c.Verdict.Problem)}
+		}
 		if c.Verdict.Problem != "" {
 			return errors.New(c.Verdict.Problem)
 		}

@@ -1,31 +1,44 @@
 # The steps of apply.sh that restart the members one at a time. "quartet member" decides when, and in which order.
 
+# The exit statuses of "quartet compose-ask", which deploy/cli/compose_ask.go defines.
+exit_login_refused=3
+exit_not_a_member=4
+exit_degraded=5
+exit_waiting=6
+
 # These select the cluster to ask. The containers of "clients" have credentials, and "servers" serve the API.
 select_split() { clients=(quartet); servers=("$gateway"); }
 select_members() { clients=("$@"); servers=("$@"); }
 
-# ask ARGUMENT... runs a client command of the new image, because a running container may have an older release. It borrows
-# the credentials of a container that reaches the cluster. After a change of the password or of TLS, only the new ones work.
+# ask_beside ID ARGUMENT... runs a client command with the network and the credentials of a container. It uses the new image,
+# because the container may have an older release that lacks the command.
+ask_beside() {
+  environment_of "$1" | grep -E '^QUARTET_(USER|CACERT|CERT|KEY)=' |
+    docker run --rm --env-file=/dev/stdin --volumes-from="$1:ro" --network="container:$1" --cap-drop=ALL \
+      --entrypoint=/quartet "$new_image" "${@:2}" 2>&1
+}
+
+# ask ARGUMENT... runs a client command beside a container that reaches the selected cluster. If none does, it uses the
+# project's new credentials, because only those work after a change of the password or of TLS.
 ask() {
   local id endpoints
   endpoints=$(printf '%s:2379\n' "${servers[@]}" | paste -sd, -)
   for id in $(running "${clients[@]}"); do
     docker exec "$id" quartet status &>/dev/null || continue
-    environment_of "$id" | grep -E '^QUARTET_(USER|CACERT|CERT|KEY)=' |
-      docker run --rm --env-file=/dev/stdin --volumes-from="$id:ro" --network="container:$id" --cap-drop=ALL \
-        --entrypoint=/quartet "$new_image" "$@" --endpoints="127.0.0.1:2379,$endpoints" 2>&1
+    ask_beside "$id" "$@" --endpoints="127.0.0.1:2379,$endpoints"
     return
   done
   run_once --no-deps --entrypoint=/quartet "${clients[0]}" "$@" --endpoints="$endpoints"
 }
 
-is_login_refused() { [[ $1 == *'user name is empty'* || $1 == *'authentication failed'* ]]; }
+# accept STATUS COMMAND... runs a command, and takes that exit status for a success too.
+accept() { "${@:2}" || (($? == $1)); }
 
 # require_login KIND... fails before any change if members must restart, but nobody could ask whether they are healthy.
 require_login() {
   local output
   [[ $(changed_in "$numbers" "$@") ]] || return 0
-  output=$(ask status) || ! is_login_refused "$output" || fail "$output" "$login_advice"
+  output=$(ask compose-ask status) || (($? != exit_login_refused)) || fail "$output" "$login_advice"
 }
 
 await_members() { await 'all members are healthy' ask member ok-to-stop --strict --wait=5s; }

@@ -38,12 +38,13 @@ give_up() {
 
 # explain prints the reason for a wait, the cluster's status, and the last log lines of each container that is in trouble.
 explain() {
-  local status filter name
+  local status code=0 filter name
   [[ ! ${awaited-} ]] || printf '%s\n\n' "$awaited"
-  status=$(ask status) || true
+  status=$(ask compose-ask status) || code=$?
   echo "$status"
-  [[ $status != *'peer "m'[45]'" has the cluster'* ]] ||
-    printf '%s\n' '' 'If you have deleted the other members on purpose, you can set the data of m4 and m5 aside, and start empty.' \
+  # One reason for waiting gateways is that m1 to m3 are empty, and form no cluster while an added member has an earlier log.
+  [[ $code != "$exit_waiting" || ! $(added_numbers) ]] ||
+    printf '%s\n' '' 'If you have deleted the volumes of m1 to m3 on purpose, you can set the data of m4 and m5 aside, and start empty.' \
       "Remove five-members.yml from COMPOSE_FILE, and run: ${program[*]} down --remove-orphans && make compose"
   for filter in status=restarting health=unhealthy; do
     for name in $(docker ps --format '{{.Names}}' --filter=label=com.docker.compose.project="$project" --filter="$filter"); do

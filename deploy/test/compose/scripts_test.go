@@ -1,0 +1,48 @@
+package compose
+
+import (
+	"os/exec"
+	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/internal/testcache"
+)
+
+// runSteps runs a script after the steps of apply.sh. The script replaces the functions that need Docker.
+func runSteps(t *testing.T, script string, args ...string) (string, error) {
+	testcache.Disable()
+	script = `set -euo pipefail; project=p prefix= program=(docker compose)
+for part in project members resize; do . "../../docker/$part.sh"; done
+` + script
+	out, err := exec.CommandContext(t.Context(), "bash", append([]string{"-c", script, "bash"}, args...)...).CombinedOutput()
+	return string(out), err
+}
+
+// fakeShrink shrinks a project to three members, while the volumes of m4 to m6 exist. Its arguments are the output and the
+// exit status of the member list. The response to each removal is lost.
+const fakeShrink = `list=$1 list_status=$2 numbers=$'1\n2\n3' config=$'  consensusd-1:\n  consensusd-2:\n  consensusd-3:'
+exec 3>&1
+ask() {
+  case $2 in
+  list) echo "$list"; return "$list_status" ;;
+  remove) echo "remove $3" >&3; return "$exit_not_a_member" ;;
+  esac
+}
+volumes() { printf 'consensus-%s volume\n' 1 4 5 6; }
+set_aside() { echo "set aside $1"; }
+give_up() { fail "$1"; }
+WAIT_SECONDS=0
+resize`
+
+func TestScriptsShrinkByTheRecords(t *testing.T) {
+	const records = "WARNING: 6 is a message\na1 1 voter standard\na4 4 voter standard\na5 5 voter custom\na0 0 voter custom"
+	for _, c := range []struct{ list, status, want string }{
+		{records, "0", "Removing m4 from the cluster. Its volumes stay.\nremove a4\nset aside 4\nset aside 6\n"},
+		{"the login was refused", "3", ""},
+		{"no response", "1", "the cluster lists its members\n"},
+	} {
+		out, err := runSteps(t, fakeShrink, c.list, c.status)
+		if out != c.want || (err != nil) != (c.status == "1") {
+			t.Errorf("after %q, got %v:\n%s", c.list, err, out)
+		}
+	}
+}
