@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 scripts=deploy/docker
-for part in project owner; do . "$scripts/$part.sh"; done
+for part in project owner release; do . "$scripts/$part.sh"; done
 
 command -v docker >/dev/null || fail 'Docker is not installed (Debian package docker.io). "make run" needs no Docker.'
 program=(docker compose)
@@ -15,7 +15,7 @@ docker ps >/dev/null || fail 'The Docker daemon is unreachable. Start it, and ch
 config=$(compose config)
 find_project
 image=$new_image
-# The build below moves the image's tag, so the owner is checked first. apply.sh checks again, when the image exists.
+# The build below moves the image's tag, so the owner and the release are checked first. apply.sh checks both again.
 if ! docker image inspect "$image" &>/dev/null; then
   require_owner ''
 elif [[ -e bin ]]; then
@@ -23,6 +23,7 @@ elif [[ -e bin ]]; then
 else
   require_owner "$image" 'an unknown directory' # this clone has built nothing, so it has hardly started a cluster
 fi
+require_recent_release
 
 if go list -m &>/dev/null; then
   echo 'Building bin/quartet and bin/etcdctl. The first build takes some minutes.'

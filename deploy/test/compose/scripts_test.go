@@ -2,6 +2,7 @@ package compose
 
 import (
 	"os/exec"
+	"strings"
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
@@ -11,10 +12,39 @@ import (
 func runSteps(t *testing.T, script string, args ...string) (string, error) {
 	testcache.Disable()
 	script = `set -euo pipefail; project=p prefix= program=(docker compose)
-for part in project members resize; do . "../../docker/$part.sh"; done
+for part in project release members resize; do . "../../docker/$part.sh"; done
 ` + script
 	out, err := exec.CommandContext(t.Context(), "bash", append([]string{"-c", script, "bash"}, args...)...).CombinedOutput()
 	return string(out), err
+}
+
+// fakeContainers has a container for each argument, which has the form SERVICE:STATE:RELEASE. The release is also the image.
+const fakeContainers = `all=$*
+docker() {
+  case $1 in
+  ps) echo "$all" ;;
+  inspect) for id in $all; do echo "${id##*:} $id ${id%%:*}"; done ;;
+  exec) [[ $2 == *:running:* ]] && printf 'etcd Version: 3.7.0\nQuartet Version: %s\n' "${2##*:}" ;;
+  run) [[ ${*: -2:1} != broken ]] && printf 'etcd Version: 3.7.0\nQuartet Version: %s\n' "${@: -2:1}" ;;
+  esac
+}
+require_recent_release`
+
+func TestScriptsRefuseOldReleases(t *testing.T) {
+	for _, c := range []struct{ containers, refusal string }{
+		{"", ""},
+		{"stored-1:running:0.9.0 gatewayd:running:0.10.0-dev single:running:1.0.0", ""},
+		{"quartet:running:0.7.0 my-gatewayd:running:0.1.0 stored-1:running:0.9.0", ""},
+		{"stored-1:restarting:broken stored-2:running:0.9.0", ""},
+		{"quartet:running:0.8.0 gatewayd:running:0.9.0 consensusd-4:running:0.8.0", "consensusd-4 runs Quartet 0.8.0."},
+		{"member-1:restarting:broken member-2:paused:0.2.0-dev", "member-2 runs Quartet 0.2.0-dev."},
+		{"gatewayd:running:0.9.0-dev", "gatewayd runs Quartet 0.9.0-dev."},
+	} {
+		out, err := runSteps(t, fakeContainers, c.containers)
+		if (err != nil) != (c.refusal != "") || !strings.Contains(out, c.refusal) {
+			t.Errorf("with %q, want the refusal %q, got %v:\n%s", c.containers, c.refusal, err, out)
+		}
+	}
 }
 
 // fakeShrink shrinks a project to three members, while the volumes of m4 to m6 exist. Its arguments are the output and the
