@@ -49,8 +49,14 @@ func (u upgrade) requireHarmlessRefusal(t *testing.T, p *process, program, old s
 		p.startUntil(t, program, refusalAdvice)
 		u.load.waitWrites(t, u.cluster, 1, 2)
 		p.stop(t)
-	} else if output := p.requireRefusal(t, program); !strings.Contains(output, refusalAdvice) {
-		t.Fatalf("%s exited for another reason:\n%s", p.name, output)
+	} else {
+		output := p.requireRefusal(t, program)
+		if !strings.Contains(output, refusalAdvice) {
+			t.Fatalf("%s exited for another reason:\n%s", p.name, output)
+		}
+		if strings.Contains(output, "converting the store") {
+			t.Errorf("%s began a conversion, which could have finished before the refusal:\n%s", p.name, output)
+		}
 	}
 	earlier := len(p.log())
 	p.start(t, old)
