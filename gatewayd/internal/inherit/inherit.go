@@ -97,14 +97,20 @@ func decided(view cluster.View) bool {
 	return len(heard) == len(view.Members)
 }
 
-// Offered returns the most common value of each of Flags among the members. If they have no limit for requests and
-// their log cannot take one of requestBytesMax, the result has the largest limit that fits.
+// Offered returns the most common value of each of Flags among the members, with two exceptions:
+//
+//   - Members do not publish an empty --cors, so origins are offered only if most members with a gateway list some.
+//   - If the members have no limit for requests and their log cannot take one of requestBytesMax, the result has the
+//     largest limit that fits.
 func Offered(view cluster.View, requestBytesMax int) map[string]string {
 	values := make(map[string]string)
 	for _, name := range Flags {
 		if holders := atMembers(view, name); len(holders) > 0 {
 			values[name] = mostCommon(holders)
 		}
+	}
+	if 2*len(atMembers(view, "cors")) <= len(atMembers(view, requestBytes)) {
+		delete(values, "cors")
 	}
 	if m, room := tightest(view); m != nil && values[requestBytes] == "" && room < requestBytesMax {
 		values[requestBytes] = strconv.Itoa(room)

@@ -28,6 +28,18 @@ func viewOf(flag string, values ...string) (view cluster.View) {
 	return view
 }
 
+func TestOriginsOfAMinorityAreNotOffered(t *testing.T) {
+	for listing, want := range []string{"", "", "https://a", "https://a"} {
+		view := viewOf(requestBytes, "1", "1", "1")
+		for _, m := range view.Members[:listing] {
+			m.Status.ClientSettings["cors"] = "https://a"
+		}
+		if got := Offered(view, 1)["cors"]; got != want {
+			t.Errorf("%d of 3 members list an origin, and %q is offered", listing, got)
+		}
+	}
+}
+
 func TestMostCommonValueIsOffered(t *testing.T) {
 	for members, want := range map[string]struct {
 		value   string
