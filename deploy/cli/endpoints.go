@@ -92,7 +92,7 @@ func (e *surveyed) check(ctx context.Context) ([]finding, bool) {
 	all := []finding{
 		answer.or(status.Leader == 0, "its member knows no leader; check the network to the other members, and start any that are stopped"),
 		finding{Check: "version of " + endpoint, Result: status.Version}.
-			or(status.Version != etcdVersion, "this program implements etcd "+etcdVersion+"; upgrade the members one at a time until all versions match"),
+			or(status.Version != etcdVersion, "this program implements etcd "+etcdVersion+"; upgrade the members until all versions match"),
 	}
 	if unreached == nil {
 		all = append(all, judgeClock("clock of "+endpoint, apart))

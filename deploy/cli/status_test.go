@@ -17,7 +17,7 @@ func sampleStatus(t *testing.T, name, problem string) string {
 	t.Helper()
 	member := func(name, role, problem string) *gatewaypb.Member {
 		return &gatewaypb.Member{
-			Name: name, Release: "0.4.0-dev", Role: role, Term: 17, Commit: 1234567890, RaftRunning: true, Behind: 12, Trouble: problem, Lessor: true,
+			Name: name, Release: "1.4.0-dev", Role: role, Term: 17, Commit: 1234567890, RaftRunning: true, Behind: 12, Trouble: problem, Lessor: true,
 			Engine: "badger", LiveBytes: 123e6, DataBytes: 579e6, DiskBytes: 789e6, Scrubbing: true, IndexRebuilds: 3,
 		}
 	}
@@ -47,7 +47,7 @@ func sampleStatus(t *testing.T, name, problem string) string {
 func TestStatusFitsTheScreenAndKeepsAllText(t *testing.T) {
 	squeeze := func(s string) string { return strings.Join(strings.Fields(s), "") }
 	short := squeeze(sampleStatus(t, "§", "¶"))
-	usual := regexp.MustCompile(`(?m)^a +0.4.0-dev +leader +1234567890 +12 +healthy$(?s:.*)^a +a +54321 +7 +99%\s+http://127.0.0.1:2379$`)
+	usual := regexp.MustCompile(`(?m)^a +1.4.0-dev +leader +1234567890 +12 +healthy$(?s:.*)^a +a +54321 +7 +99%\s+http://127.0.0.1:2379$`)
 	for _, letter := range []string{"x", "語"} {
 		for length := 1; length < 2*screenWidth; length++ {
 			name := strings.Repeat(letter, length)

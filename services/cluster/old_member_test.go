@@ -49,7 +49,7 @@ func TestOldMemberIsUnusedUntilItsUpgrade(t *testing.T) {
 		if v := d.View(); len(v.Members) > 0 || v.Led() {
 			t.Errorf("the directory uses the old member: %+v", v)
 		}
-		if n := log.count(version.Advice); n != 1 {
+		if n := log.count("too far apart"); n != 1 {
 			t.Errorf("the advice was logged %d times", n)
 		}
 

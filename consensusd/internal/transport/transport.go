@@ -236,7 +236,7 @@ func (t *Transport) tooFar(peer uint64, refused bool) {
 	if others := len(t.roster.Load().peers); 2*n > others && (!refused || others > 1) {
 		why := errs.ErrTooOld
 		if !refused {
-			why = fmt.Errorf("%w: %s", why, version.Advice)
+			why = version.MostAreOld
 		}
 		t.receiver.Expelled(why)
 	}

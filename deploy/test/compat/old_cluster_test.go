@@ -2,6 +2,8 @@ package compat
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -65,6 +67,34 @@ func (u upgrade) requireHarmlessRefusal(t *testing.T, p *process, program, old s
 	if log := p.log()[earlier:]; strings.Contains(log, transferDone) {
 		t.Errorf("%s has not used its own store:\n%s", p.name, log)
 	}
+}
+
+// TestUpgradeBesideAForgottenMember upgrades an old cluster to the previous release, except for its last member. This build
+// must not replace another member then, because it would form no quorum with the old one.
+func TestUpgradeBesideAForgottenMember(t *testing.T) {
+	tier.Compat.Require(t)
+	t.Parallel()
+	present := presentProgram(t)
+	previous := releasedProgram(t, previousRelease)
+	u := startUpgrade(t, compact, releasedProgram(t, release6))
+	u.replace(t, u.members[0], previous)
+	u.replace(t, u.members[1], previous)
+
+	u.eventually(t, "the refusal of ok-to-stop", func(context.Context) error {
+		out, err := u.quartet(t, present, "member", "ok-to-stop", u.members[0].name)
+		if err == nil || !strings.Contains(out, "upgrade it first") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	u.requireHarmlessRefusal(t, u.members[0].processes[0], present, previous)
+
+	for _, m := range slices.Backward(u.members) {
+		u.awaitStop(t, m, present)
+		u.replace(t, m, present)
+	}
+	u.load.stop()
+	u.verify(t)
 }
 
 // TestNewMemberRefusesAnOldCluster adds a member without files, which only the handshake of the peers can refuse.

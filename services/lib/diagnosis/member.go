@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
+	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // The roles of a member in an overview. A joining member was added as a voter, and is a Raft learner until it has caught up.
@@ -64,11 +65,14 @@ func MemberProblem(c *gatewaypb.Cluster, m *gatewaypb.Member) string {
 	}
 }
 
-// obstacle returns the state of a member that does not serve or has not caught up, and "" for any other member.
+// obstacle returns the state of a member that does not serve, has not caught up, or would not form a quorum with this
+// release. It returns "" for any other member.
 func obstacle(c *gatewaypb.Cluster, m *gatewaypb.Member) string {
 	switch {
 	case m.Trouble != "" || m.Waits != "":
 		return cmp.Or(m.Trouble, m.Waits)
+	case version.ReleaseTooOld(m.Release):
+		return "its release is too old; upgrade it first"
 	case m.Commit == 0 || m.Engine == "":
 		return notStarted
 	case m.Term != c.Term || m.Behind > LagMax || m.Commit+LagMax < Leader(c).GetCommit():

@@ -13,7 +13,7 @@ import (
 // clusterOf returns an overview with one member for each letter. The members are named m1, m2 and so on.
 //
 //	L leader   f follower   d down   b store behind by one entry   u follower that knows no leader   t in an earlier term
-//	w miswired   n not reached by another follower   l learner   x learner that is down   j joining
+//	w miswired   n not reached by another follower   l learner   x learner that is down   j joining   o old release
 func clusterOf(members string, kinds ...diagnosis.Kind) *gatewaypb.Cluster {
 	c := &gatewaypb.Cluster{Term: 3}
 	var found diagnosis.List
@@ -30,6 +30,8 @@ func clusterOf(members string, kinds ...diagnosis.Kind) *gatewaypb.Cluster {
 			m.Daemons = []*gatewaypb.Daemon{{Name: "consensusd", Trouble: "no leader"}}
 		case 't':
 			m.Term = 2
+		case 'o':
+			m.Release = "0.6.0"
 		case 'w':
 			found.Add(diagnosis.Wiring, m.Name, "is wrong")
 		case 'n':
@@ -73,6 +75,8 @@ func TestStopNeedsAHealthyQuorumOfTheOthers(t *testing.T) {
 		{"Lfd", "m2", "no", "no"},
 		{"Lfd", "m3", "yes", "yes"},
 		{"Lfb", "m2", "no", "no"},
+		{"Lfo", "m2", "no", "no"},
+		{"Lfo", "m3", "yes", "yes"},
 		{"Lfu", "m2", "no", "no"},
 		{"Lft", "m2", "no", "no"},
 		{"Lfw", "m2", "no", "no"},

@@ -37,3 +37,24 @@ func TestCheckMember(t *testing.T) {
 		}
 	}
 }
+
+// A member that has missed the upgrade of the others still has their old rows.
+func TestRefusalNamesTheSender(t *testing.T) {
+	s := &consensuspb.Status{MemberId: 3, Leader: 1, Members: []*consensuspb.Member{
+		{Id: 1, Name: "m1", Protocol: 3}, {Id: 2, Name: "m2", Protocol: 3}, {Id: 3, Name: "m3", Protocol: 3, Release: "0.6.0"},
+	}}
+	if err := version.CheckMember(s); !errors.Is(err, version.Refusal(`member "m3" runs release "0.6.0"`)) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestReleaseTooOld(t *testing.T) {
+	for release, want := range map[string]bool{
+		"0.1.0": true, "0.6.0-dev": true, "0.8.0": true,
+		"0.9.0-dev": false, "0.9.0": false, "0.10.0": false, "1.0.0": false, version.Release: false, "": false, "custom": false,
+	} {
+		if got := version.ReleaseTooOld(release); got != want {
+			t.Errorf("%q: got %t", release, got)
+		}
+	}
+}
