@@ -76,7 +76,7 @@ func TestWebPagesAndRemovedGuard(t *testing.T) {
 	curl := "curl --silent --fail --noproxy '*' "
 	page := curl + "--header 'Origin: https://app.example' http://" + c.addr(balancerPort) + "/version"
 	console := func(host string) string {
-		return curl + "--header 'Accept-Language: en' --header 'Host: " + host + "' http://" + c.addr(consolePort) + "/api/keys"
+		return curl + "--header 'Accept-Language: en' --header 'Host: " + host + "' http://" + c.addr(consolePort) + "/api/tree"
 	}
 	c.set("QUARTET_GATEWAYD_CORS", "https://app.example")
 	c.set("QUARTET_GATEWAYD_HOST_WHITELIST", "127.0.0.1,db.example")

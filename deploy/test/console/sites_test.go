@@ -75,6 +75,6 @@ func TestOtherSitesGetNothing(t *testing.T) {
 	try(foreign, api, "")
 	try(rebound(api)+"/version", rebound(api), everything)
 	try(listed, api, everything)
-	p.do(chromedp.Navigate(rebound(console) + "/api/keys"))
+	p.do(chromedp.Navigate(rebound(console) + "/api/tree"))
 	p.sees("body", `^\{`)
 }

@@ -192,7 +192,7 @@ func (s *search) checkRoutes(token string, separate bool) {
 		"GET ADDR0/":             "metrics health version livez?verbose readyz?verbose debug/vars debug/pprof/",
 		"GET ADDR0/debug/pprof/": "cmdline goroutine?debug=2 heap?debug=1",
 		"POST ADDR0/v3/":         "cluster/member/list maintenance/status maintenance/snapshot auth/status auth/authenticate auth/user/get auth/user/list",
-		"GET ADDR2/api/":         "cluster leases keys tree load usage access settings key?key=key value?key=key search?q=key",
+		"GET ADDR2/api/":         "cluster leases tree load usage access settings key?key=key value?key=key search?q=key",
 		"POST ADDR2/api/":        "login",
 		"GET ADDR3/":             "metrics health",
 	}
