@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -163,13 +164,17 @@ func runSTM(ctx context.Context, l *Load) ([]time.Duration, error) {
 	})
 }
 
-// openWatches of one key; they end with their clients.
+// openWatches creates the watchers, which all watch one key. They end with their clients.
 func openWatches(ctx context.Context, l *Load) error {
 	l.watches = make([]clientv3.WatchChan, l.Config.Watchers)
 	return Times(ctx, l.Config.Watchers, l.Config.Conns, func(_ context.Context, i int) error {
 		l.watches[i] = l.Client(i).Watch(ctx, watchedKey, clientv3.WithCreatedNotify())
-		if resp := <-l.watches[i]; resp.Err() != nil || !resp.Created {
-			return fmt.Errorf("create watch: %v", resp.Err())
+		resp := <-l.watches[i]
+		if err := resp.Err(); err != nil {
+			return fmt.Errorf("create watch: %w", err)
+		}
+		if !resp.Created {
+			return errors.New("create watch: the stream has ended")
 		}
 		return nil
 	})
