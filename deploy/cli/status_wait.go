@@ -34,7 +34,7 @@ type degradedError struct{ error }
 // wraps a degradedError.
 func awaitHealth(ctx context.Context, limit time.Duration, ask func(context.Context) (*gatewaypb.Cluster, error)) (*gatewaypb.Cluster, error) {
 	last, err := await(ctx, limit, ask, func(_ context.Context, c *gatewaypb.Cluster) error {
-		if c.Verdict.State == "Degraded" {
+		if c.Verdict.State == diagnosis.Degraded {
 			return degradedError{errors.New(c.Verdict.Problem)}
 		}
 		if c.Verdict.Problem != "" {

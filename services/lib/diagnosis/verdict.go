@@ -13,22 +13,29 @@ import (
 // exactly current. The leader allows a learner the same lag when it promotes the learner.
 const LagMax = 1000
 
+// The states of a verdict.
+const (
+	Healthy  = "Healthy"
+	Degraded = "Degraded"
+	Failing  = "Failing"
+)
+
 // Judge returns the verdict on an overview. The cluster is healthy if it has no finding that impairs it, and has settled.
 func Judge(c *gatewaypb.Cluster) *gatewaypb.Verdict {
 	findings := slices.DeleteFunc(List(c.Findings).Sorted(), func(f *gatewaypb.Finding) bool { return f.Severity == Info })
 	attention := english.Plural(len(findings), "finding needs", "findings need") + " attention"
 	worst := slices.IndexFunc(findings, Impairs)
-	v := &gatewaypb.Verdict{State: "Degraded", Problem: unsettled(c), Redundancy: redundancy(c)}
+	v := &gatewaypb.Verdict{State: Degraded, Problem: unsettled(c), Redundancy: redundancy(c)}
 	switch {
 	case worst >= 0 && findings[worst].Severity == Page:
-		return &gatewaypb.Verdict{State: "Failing", Summary: attention, Problem: describe(findings[worst])}
+		return &gatewaypb.Verdict{State: Failing, Summary: attention, Problem: describe(findings[worst])}
 	case worst >= 0:
 		v.Summary = "the cluster serves, but " + attention
 		v.Problem = describe(findings[worst])
 	case v.Problem != "":
 		v.Summary = v.Problem
 	default:
-		v.State = "Healthy"
+		v.State = Healthy
 		v.Summary = fmt.Sprintf("%s, %s", english.Plural(len(c.Members), "member", ""), english.Plural(len(c.Gateways), "gateway", ""))
 		if len(findings) > 0 {
 			v.Summary += "; " + attention
