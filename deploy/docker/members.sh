@@ -34,7 +34,7 @@ ask() {
 # accept STATUS COMMAND... runs a command, and takes that exit status for a success too.
 accept() { "${@:2}" || (($? == $1)); }
 
-# require_login KIND... fails before any change if members must restart, but nobody could ask whether they are healthy.
+# require_login KIND... fails if members must restart, but neither the old nor the new credentials can ask for their health.
 require_login() {
   local output
   [[ $(changed_in "$numbers" "$@") ]] || return 0

@@ -1,4 +1,4 @@
-# The step of up.sh and apply.sh that refuses a running cluster which is too old to be upgraded one container at a time.
+# The steps of up.sh and apply.sh that refuse an old image, and a running cluster which is too old for a rolling upgrade.
 
 # running_daemons prints the image, the ID and the service of one running gateway or member for each image. It omits the
 # balancer, which works with any release, and which "make upgrade" keeps.
@@ -10,13 +10,31 @@ running_daemons() {
     awk -v daemons="^$prefix(gatewayd|single|(consensusd|stored|leased|member)-[0-9]+)\$" '$3 ~ daemons && !seen[$1]++'
 }
 
-# release_of IMAGE ID prints the release of a container, from the line of --version that every release has. A container that
-# is paused or keeps exiting cannot run a command, so its image does. It prints nothing for a program that cannot start,
-# because such a container must not block its own replacement.
+# release_of IMAGE [ID] prints the release of an image or of its container, from the line of --version that every release has.
+# A container that is paused or keeps exiting cannot run a command, so its image does. It prints nothing for a program that
+# cannot start, because such a container must not block its own replacement.
 release_of() {
   {
-    docker exec "$2" /quartet --version || docker run --rm --network=none --cap-drop=ALL --entrypoint=/quartet "$1" --version || true
+    { [[ ${2-} ]] && docker exec "$2" /quartet --version; } ||
+      docker run --rm --network=none --cap-drop=ALL --entrypoint=/quartet "$1" --version || true
   } 2>/dev/null | sed -n 's/^Quartet Version: //p'
+}
+
+# require_current_image IMAGE fails if the user's own image lacks the commands that these scripts run.
+require_current_image() {
+  local release
+  release=$(release_of "$1")
+  [[ $release != 0.?.* ]] || fail "Your image $1 has Quartet $release, which is older than this clone. Nothing was changed." \
+    "Pull or build that image again. If it has no additions, such as an engine, run: deploy/docker/build.sh $1"
+}
+
+# start_command SERVICE prints the command that starts the cluster of a service. Each cluster has its own volumes.
+start_command() {
+  case ${1#"$prefix"} in
+  member-*) echo "make compose ARGS='member-1 member-2 member-3'" ;;
+  single) echo 'make compose ARGS=single' ;;
+  *) echo 'make compose' ;;
+  esac
 }
 
 # require_recent_release fails if a running daemon is older than 0.9.0. The gateways are replaced first, and the new ones
@@ -28,10 +46,10 @@ require_recent_release() {
     release=$(release_of "$image" "$id")
     [[ $release == 0.[0-8].* || $release == 0.9.0-* ]] || continue
     fail "The service $service runs Quartet $release. A running cluster can be upgraded only from 0.9.0 or later. Nothing was changed." \
-      '- To upgrade with a pause, save a snapshot with "etcdctl snapshot save". Then stop the cluster with this command, which keeps its data:' \
+      '- To upgrade with a pause, run "etcdctl snapshot save backup.db". Then stop the cluster with this command, which keeps its data:' \
       "    ${program[*]} --profile '*' down" \
-      '  Then start the cluster as usual, for example with "make compose". The new version opens the same volumes.' \
-      '- To upgrade while the cluster serves, check out 0.9.0 (commit 6cac1ed9) in this clone, and run "make compose".' \
+      "  Then start the same services again, for example with: $(start_command "$service")" \
+      "- To upgrade while the cluster serves, check out 0.9.0 (commit 6cac1ed9) in this clone, and run: $(start_command "$service")" \
       '  Then return to this version, and repeat the command.'
   done <<<"$(running_daemons)"
 }

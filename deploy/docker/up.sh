@@ -23,6 +23,10 @@ elif [[ -e bin ]]; then
 else
   require_owner "$image" 'an unknown directory' # this clone has built nothing, so it has hardly started a cluster
 fi
+# An image that was pulled or derived, for example with another engine, must not be replaced.
+built_as=$(docker image inspect --format '{{index .Config.Labels "quartet.built-as"}}' "$image" 2>/dev/null) || built_as=$image
+[[ $image != quartet:latest ]] || built_as=$image
+[[ $image == "$built_as" ]] || require_current_image "$image" # first, because the next refusal advises to stop the cluster
 require_recent_release
 
 if go list -m &>/dev/null; then
@@ -35,9 +39,7 @@ else
   build=(env BUILDX_NO_DEFAULT_ATTESTATIONS=1 "${program[@]}" build certs)
 fi
 
-# An image that was pulled or derived, for example with another engine, must not be replaced.
-built_as=$(docker image inspect --format '{{index .Config.Labels "quartet.built-as"}}' "$image" 2>/dev/null) || built_as=$image
-if [[ $image == quartet:latest || $image == "$built_as" ]]; then
+if [[ $image == "$built_as" ]]; then
   echo "Building the image $image from this clone."
   "${build[@]}"
 else

@@ -28,7 +28,7 @@ docker() {
   run) [[ ${*: -2:1} != broken ]] && printf 'etcd Version: 3.7.0\nQuartet Version: %s\n' "${@: -2:1}" ;;
   esac
 }
-require_recent_release`
+`
 
 func TestScriptsRefuseOldReleases(t *testing.T) {
 	for _, c := range []struct{ containers, refusal string }{
@@ -40,9 +40,30 @@ func TestScriptsRefuseOldReleases(t *testing.T) {
 		{"member-1:restarting:broken member-2:paused:0.2.0-dev", "member-2 runs Quartet 0.2.0-dev."},
 		{"gatewayd:running:0.9.0-dev", "gatewayd runs Quartet 0.9.0-dev."},
 	} {
-		out, err := runSteps(t, fakeContainers, c.containers)
+		out, err := runSteps(t, fakeContainers+"require_recent_release", c.containers)
 		if (err != nil) != (c.refusal != "") || !strings.Contains(out, c.refusal) {
 			t.Errorf("with %q, want the refusal %q, got %v:\n%s", c.containers, c.refusal, err, out)
+		}
+	}
+}
+
+// Another cluster of the project would start empty, and look like a loss of data.
+func TestScriptsAdviseToStartTheSameCluster(t *testing.T) {
+	for service, want := range map[string]string{
+		"stored-1": "make compose\n", "member-2": "make compose ARGS='member-1 member-2 member-3'\n", "single": "make compose ARGS=single\n",
+	} {
+		out, _ := runSteps(t, fakeContainers+"require_recent_release", service+":running:0.6.0")
+		if strings.Count(out, want) != 2 {
+			t.Errorf("for %s, both ways to upgrade must name %q:\n%s", service, want, out)
+		}
+	}
+}
+
+func TestScriptsRefuseAnOldImage(t *testing.T) {
+	for image, refused := range map[string]bool{"0.6.0-dev": true, "0.9.0": true, "0.10.0-dev": false, "1.0.0": false, "broken": false} {
+		out, err := runSteps(t, fakeContainers+`require_current_image "$1"`, image)
+		if (err != nil) != refused || strings.Contains(out, "build.sh "+image) != refused {
+			t.Errorf("with the image %s, got %v:\n%s", image, err, out)
 		}
 	}
 }
