@@ -9,6 +9,7 @@
 //	register.go          the routing of calls to the open log, and the Recovery service
 //	instance.go          an open log with its Raft node
 //	store_wait.go        the wait for the local store before the first vote
+//	old_peers.go         the refusal to start beside a release that is too old
 //	recovery.go          what a member with SelfHeal does without a usable log
 //	dispute.go           what a member does about a peer whose log differs from its own
 //	watch.go             the checks of the data directory and the member list while a log is open
