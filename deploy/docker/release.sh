@@ -30,7 +30,8 @@ require_current_image() {
 
 # start_command SERVICE prints the command that starts the cluster of a service. Each cluster has its own volumes.
 start_command() {
-  case ${1#"$prefix"} in
+  case $1 in
+  quartet-*) echo "the clone's deploy/docker/build.sh, and then its apply.sh in your project's directory" ;; # with include.yml
   member-*) echo "make compose ARGS='member-1 member-2 member-3'" ;;
   single) echo 'make compose ARGS=single' ;;
   *) echo 'make compose' ;;
@@ -46,7 +47,8 @@ require_recent_release() {
     release=$(release_of "$image" "$id")
     [[ $release == 0.[0-8].* || $release == 0.9.0-* ]] || continue
     fail "The service $service runs Quartet $release. A running cluster can be upgraded only from 0.9.0 or later. Nothing was changed." \
-      '- To upgrade with a pause, run "etcdctl snapshot save backup.db". Then stop the cluster with this command, which keeps its data:' \
+      '- To upgrade with a pause, run "etcdctl --endpoints=ADDRESS snapshot save FILE" on this cluster.' \
+      '  Then stop the cluster with this command, which keeps its data:' \
       "    ${program[*]} --profile '*' down" \
       "  Then start the same services again, for example with: $(start_command "$service")" \
       "- To upgrade while the cluster serves, check out 0.9.0 (commit 6cac1ed9) in this clone, and run: $(start_command "$service")" \

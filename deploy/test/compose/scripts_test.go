@@ -57,6 +57,10 @@ func TestScriptsAdviseToStartTheSameCluster(t *testing.T) {
 			t.Errorf("for %s, both ways to upgrade must name %q:\n%s", service, want, out)
 		}
 	}
+	out, _ := runSteps(t, fakeContainers+"prefix=quartet-; require_recent_release", "quartet-stored-1:running:0.6.0")
+	if !strings.Contains(out, "apply.sh") || strings.Contains(out, "make compose") {
+		t.Errorf("an included cluster must not get the command of the clone's own cluster:\n%s", out)
+	}
 }
 
 func TestScriptsRefuseAnOldImage(t *testing.T) {
