@@ -226,7 +226,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	}
 	in.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
-		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(),
+		SyncEvery: cfg.SyncInterval, SyncBytes: cfg.SyncBytes, SavedReceipt: s.dir.Receipt(), HasBus: deps.Bus != nil,
 	}, pipeline.Deps{
 		Dialer: deps.Dialer, Clock: deps.Clock, Log: deps.Log, State: in.state, Machine: machine,
 		Hub: in.hub, Ring: ring, Leases: in.leases,

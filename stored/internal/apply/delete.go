@@ -59,7 +59,7 @@ func (m *Machine) applyDeleteRange(body []byte) (result, error) {
 func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse, error) {
 	w := &m.write
 	earlier := slices.Clip(w.changes)
-	s, err := m.gatherWalk(walkOf(req, metadata{present{m}}, earlier, &w.overlay))
+	s, err := m.gatherWalk(walkOf(req, metadata{present{m}}, earlier, &w.overlay), req.PrevKv)
 	op := opResponse{kind: fieldOpDelete}
 	if s != nil {
 		s.span = kv.SpanOf(req.Key, req.RangeEnd)
@@ -84,8 +84,9 @@ func (m *Machine) gatherDelete(req *etcdserverpb.DeleteRangeRequest) (opResponse
 }
 
 // gatherWalk adds a delete for each key of a walk. If these deletes exceed the memory limit, it replaces them by one
-// sweep and returns that sweep. A sweep reads no value of a key that the keyspace has.
-func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
+// sweep and returns that sweep. A sweep reads no value of a key that the keyspace has. Neither do the deletes of a quiet
+// machine, unless prevKV asks for the values.
+func (m *Machine) gatherWalk(keys walk, prevKV bool) (*sweep, error) {
 	w := &m.write
 	before := len(w.changes)
 	bytesBefore := w.bytes
@@ -99,7 +100,7 @@ func (m *Machine) gatherWalk(keys walk) (*sweep, error) {
 		return fits
 	})
 	for i := before; err == nil && fits && i < len(w.changes); i++ {
-		if c := &w.changes[i]; c.prev.ValueOmitted {
+		if c := &w.changes[i]; c.prev.ValueOmitted && (prevKV || !m.Quiet) {
 			c.prev, err = m.readStored(c.key)
 		}
 	}

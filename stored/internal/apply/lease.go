@@ -74,7 +74,7 @@ func (m *Machine) applyRevoke(body []byte) (result, error) {
 // revoke ends a lease and deletes its keys, in one revision.
 func (m *Machine) revoke(id int64, l leaseRecord) error {
 	m.write.begin()
-	if _, err := m.gatherWalk(m.attached(id, &l)); err != nil {
+	if _, err := m.gatherWalk(m.attached(id, &l), false); err != nil {
 		return err
 	}
 	m.commit()
@@ -114,7 +114,7 @@ func (m *Machine) deleteExpired(e *expiry) error {
 	}
 	slices.SortFunc(ordered, func(a, b *keyspace.Item) int { return bytes.Compare(a.Key, b.Key) })
 	m.write.begin()
-	if _, err := m.gatherWalk(merged(ordered, e.last)); err != nil {
+	if _, err := m.gatherWalk(merged(ordered, e.last), false); err != nil {
 		return err
 	}
 	m.commit()

@@ -30,6 +30,9 @@ const scratchMax = 1 << 14
 type Machine struct {
 	// Observe, if set, receives the time that each command took to apply. It must not affect the state.
 	Observe func(kind logpb.Command_Kind, success bool, took time.Duration)
+	// Quiet makes Apply build no events, and read only the previous values that a request needs. It affects neither the
+	// state nor the outcomes, and may change between two calls of Apply.
+	Quiet bool
 
 	state *mvcc.State
 	// history is that of the followed log. savedHistory is the last one written to a row.

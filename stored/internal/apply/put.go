@@ -12,6 +12,7 @@ import (
 // errMalformedBody refuses a command that no gateway proposes.
 var errMalformedBody = errors.New("quartet: malformed command")
 
+// applyPut applies a put outside a transaction.
 func (m *Machine) applyPut(body []byte) (result, error) {
 	r := &m.put
 	if err := r.decode(body); err != nil {
@@ -21,7 +22,7 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 	if reason, err := m.checkPut(present{m}, r); err != nil || reason != nil {
 		return result{refused: reason}, err
 	}
-	prev, err := present{m}.Get(r.key)
+	prev, err := m.previous(r)
 	if err != nil {
 		return result{}, err
 	}
@@ -32,6 +33,14 @@ func (m *Machine) applyPut(body []byte) (result, error) {
 		response = kv.AppendField(make([]byte, 0, kv.FieldSize(&prev)), fieldPutPrevKV, &prev)
 	}
 	return result{body: response}, nil
+}
+
+// previous returns the version that a put replaces. Its value may be omitted if neither the request nor an event needs it.
+func (m *Machine) previous(r *putRequest) (keyspace.Item, error) {
+	if m.Quiet && !r.prevKV && !r.ignoreValue {
+		return metadata{present{m}}.Get(r.key)
+	}
+	return present{m}.Get(r.key)
 }
 
 // checkPut returns why the put is refused. It reads the key only if the put depends on it.

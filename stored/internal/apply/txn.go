@@ -215,7 +215,7 @@ func (t *txn) gatherPut(o *opResponse, put *putRequest) (reason, err error) {
 	if changed && (!t.v2 || w.changes[earlier].puts()) {
 		return rpctypes.ErrGRPCDuplicateKey, nil
 	}
-	prev, err := t.src.Get(put.key)
+	prev, err := t.m.previous(put)
 	if err != nil {
 		return nil, err
 	}
@@ -256,7 +256,7 @@ func (t *txn) recreate(put *putRequest, stored keyspace.Item) error {
 		w.changes[earlier].replacedBy = last
 	}
 	w.changes[last].prev = keyspace.Item{Version: stored.Version, Lease: stored.Lease}
-	w.changes[last].prevBytes = kv.Size(&stored)
+	w.changes[last].prevBytes = storedSize(&stored)
 	w.recreated = w.recreated || stored.Exists()
 	return nil
 }

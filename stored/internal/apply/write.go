@@ -143,7 +143,7 @@ func (w *write) put(key, value []byte, lease, revision int64, prev keyspace.Item
 	// The item lives in the encoded form from here on.
 	own, err := kv.Parse(encoded)
 	invariant.Check(err == nil, "encoded key-value does not parse: %v", err)
-	c := change{key: own.Key, item: own, prev: prev, encoded: encoded, prevBytes: kv.Size(&prev)}
+	c := change{key: own.Key, item: own, prev: prev, encoded: encoded, prevBytes: storedSize(&prev)}
 	if !withEvent {
 		c.prev.Key, c.prev.Value = nil, nil
 	}
@@ -160,7 +160,8 @@ func deletion(prev *keyspace.Item, revision int64) change {
 	return change{key: prev.Key, prev: *prev, encoded: kv.EncodeDelete(prev.Key, revision), prevBytes: storedSize(prev)}
 }
 
-// commit makes the gathered changes a revision. Apply returns a failure.
+// commit makes the gathered changes a revision, and builds its events unless they are omitted or the machine is quiet. It
+// leaves a failure in m.failed, which Apply returns.
 func (m *Machine) commit() {
 	changes := m.write.changes
 	if len(changes) == 0 {
@@ -181,7 +182,7 @@ func (m *Machine) commit() {
 		m.toRows(changes)
 		m.toKeyspace(changes)
 	}
-	if m.effects.Omitted != nil {
+	if m.effects.Omitted != nil || m.Quiet {
 		m.effects.Bytes += m.write.bytes // responses and the write buffer still hold a part of it
 	} else if m.toEvents(changes); m.effects.Bytes > m.heldMax { // room does not count new values
 		m.omitEvents()
@@ -198,10 +199,11 @@ func lastChanges(changes []change) []change {
 	return changes
 }
 
-// omitEvents replaces the events of this call of Apply by a summary of their keys. toRow adds the later keys.
+// omitEvents replaces the events of this call of Apply by a summary of their keys. toRow adds the later keys. A quiet
+// machine needs no summary.
 func (m *Machine) omitEvents() {
 	e := m.effects
-	if e.Omitted != nil {
+	if e.Omitted != nil || m.Quiet {
 		return
 	}
 	e.Omitted = bus.NewSummarizer()

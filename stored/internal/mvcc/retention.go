@@ -15,6 +15,8 @@ const (
 	retentionIdle = 2 * time.Second
 	// handoverIdle is the time that a client has to log in and to resume its watchers at another gateway.
 	handoverIdle = 5 * time.Second
+	// quietIdle is the time that a gateway has to give up on the publisher, and to turn to a store that has built no events.
+	quietIdle = 5 * time.Second
 	// retentionMax limits the delay of one purge, because a read can depend on a slow client.
 	retentionMax  = time.Minute
 	retentionPoll = 100 * time.Millisecond
@@ -26,7 +28,7 @@ const (
 // nothing. It is safe for concurrent use.
 type Retention struct {
 	mu       sync.Mutex
-	through  int64   // the argument of the last call of Begin
+	through  int64   // the argument of the last call of Begin or BeginQuiet
 	reads    []int64 // the first revision of each read in flight
 	expected []expectedRead
 }
@@ -45,10 +47,17 @@ func (r *Retention) Handover(through int64) {
 }
 
 // Begin records that the change feed may not deliver the events since the previous call, up to a revision.
-func (r *Retention) Begin(through int64) {
+func (r *Retention) Begin(through int64) { r.advance(through, retentionIdle) }
+
+// BeginQuiet is Begin for revisions whose events the store has not built. If the publisher fails before the gateways
+// have received them, only the history has them.
+func (r *Retention) BeginQuiet(through int64) { r.advance(through, quietIdle) }
+
+// advance expects a read of the revisions since the previous call.
+func (r *Retention) advance(through int64, within time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.expectLocked(r.through+1, retentionIdle)
+	r.expectLocked(r.through+1, within)
 	r.through = through
 }
 

@@ -44,6 +44,8 @@ type Config struct {
 	SyncBytes int64
 	// SavedReceipt is the result of Receipt in an earlier process, or nil.
 	SavedReceipt *consensuspb.Receipt
+	// HasBus is true if gateways get the change feed from the publisher. Only then can the store be quiet or on standby.
+	HasBus bool
 }
 
 // slowApply is what etcd calls slow, too.
@@ -103,6 +105,8 @@ type Pipeline struct {
 		sync.Mutex
 		begun  chan struct{} // closed and replaced when a checkpoint begins
 		failed error         // the Machine must not be used any more
+		// eventsUntil is the time of Clock until which the store builds events; see quiet.
+		eventsUntil time.Duration
 	}
 }
 
@@ -234,9 +238,10 @@ func eachTerm(r *consensuspb.DeliverResponse, apply func(*consensuspb.DeliverRes
 	return nil
 }
 
-// applyResponse applies a response and publishes its effects.
+// applyResponse applies a response, with or without events, and publishes its effects. The caller holds mu.
 func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	start, began := p.Clock.Now(), time.Now()
+	p.Machine.Quiet = p.quiet(r, start)
 	effects, err := p.Machine.Apply(r)
 	if err != nil {
 		return err
@@ -270,18 +275,28 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	if batch.Omitted != nil {
 		batchBytes = bus.SizeOf(batch)
 	}
-	p.Ring.Add(batch, batchBytes, r.Publish)
+	if p.Machine.Quiet && len(r.Entries) > 0 {
+		p.Ring.Skip(batch)
+	} else {
+		p.Ring.Add(batch, batchBytes, r.Publish)
+	}
 	p.Leases.Add(effects, view)
 }
 
-// retain delays the purge of events that gateways may have to read from the history: those that a batch omits, and those
-// that have filled half of the ring, in one batch or in several. Later batches can push them out of the ring at any time.
+// retain delays the purge of events that gateways may have to read from the history. These are the events that a quiet
+// store has not built, those that a batch omits, and those that have filled half of the ring, in one batch or in several.
+// Later batches can push the last kind out of the ring at any time.
 func (p *Pipeline) retain(effects *apply.Effects, revision int64) {
 	p.unretainedBytes += effects.Bytes
-	if effects.Omitted != nil || p.unretainedBytes > p.Ring.BytesMax()/2 {
+	switch {
+	case p.Machine.Quiet && effects.RevisionCount > 0:
+		p.State.Retention.BeginQuiet(revision)
+	case effects.Omitted != nil || p.unretainedBytes > p.Ring.BytesMax()/2:
 		p.State.Retention.Begin(revision)
-		p.unretainedBytes = 0
+	default:
+		return
 	}
+	p.unretainedBytes = 0
 }
 
 // WaitPublished returns when the outcome hub, the change feed and the lease feed contain every entry that was
