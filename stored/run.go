@@ -90,7 +90,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
-	s.handovers = &handover.Board{Moving: s.delayPurge, Registered: s.registeredGateways}
+	s.handovers = &handover.Board{Moving: s.delayPurge, Received: s.awaitGateway, Registered: s.registeredGateways}
 	s.setHealth = func(bool) {}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory

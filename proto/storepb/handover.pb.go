@@ -50,7 +50,10 @@ type GatewayState struct {
 	// Release is that of the gateway.
 	Release string `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
 	// Nats lists the gateway's NATS servers as host:port. It is empty if the gateway reads the change feed from a store.
-	Nats          string `protobuf:"bytes,15,opt,name=nats,proto3" json:"nats,omitempty"`
+	Nats string `protobuf:"bytes,15,opt,name=nats,proto3" json:"nats,omitempty"`
+	// Feed_revision is the last revision that the gateway has received from the change feed, or 0. A store that has built no
+	// events for later revisions delays their purge.
+	FeedRevision  int64 `protobuf:"varint,16,opt,name=feed_revision,json=feedRevision,proto3" json:"feed_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -188,6 +191,13 @@ func (x *GatewayState) GetNats() string {
 		return x.Nats
 	}
 	return ""
+}
+
+func (x *GatewayState) GetFeedRevision() int64 {
+	if x != nil {
+		return x.FeedRevision
+	}
+	return 0
 }
 
 type ReportStateResponse struct {
@@ -517,7 +527,7 @@ var File_storepb_handover_proto protoreflect.FileDescriptor
 
 const file_storepb_handover_proto_rawDesc = "" +
 	"\n" +
-	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17gatewaypb/gateway.proto\x1a\x17storepb/loadboard.proto\"\xf0\x04\n" +
+	"\x16storepb/handover.proto\x12\x10quartet.store.v1\x1a\x17gatewaypb/gateway.proto\x1a\x17storepb/loadboard.proto\"\x95\x05\n" +
 	"\fGatewayState\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bseparate\x18\x02 \x01(\bR\bseparate\x12\x14\n" +
@@ -535,7 +545,8 @@ const file_storepb_handover_proto_rawDesc = "" +
 	"\fcertificates\x18\f \x03(\v20.quartet.store.v1.GatewayState.CertificatesEntryR\fcertificates\x127\n" +
 	"\bfindings\x18\r \x03(\v2\x1b.quartet.gateway.v1.FindingR\bfindings\x12\x18\n" +
 	"\arelease\x18\x0e \x01(\tR\arelease\x12\x12\n" +
-	"\x04nats\x18\x0f \x01(\tR\x04nats\x1a?\n" +
+	"\x04nats\x18\x0f \x01(\tR\x04nats\x12#\n" +
+	"\rfeed_revision\x18\x10 \x01(\x03R\ffeedRevision\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"R\n" +

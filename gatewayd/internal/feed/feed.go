@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -61,6 +62,9 @@ func (f *Feed) Run(ctx context.Context) error {
 // Pulls returns how often missing batches were fetched from a store.
 func (f *Feed) Pulls() int64 { return f.reader.Pulls() }
 
+// Revision returns the last revision that the feed has received, or 0.
+func (f *Feed) Revision() int64 { return f.sink.revision.Load() }
+
 // NATS returns the addresses of the NATS servers, or "" if the feed does not use NATS.
 func (f *Feed) NATS() string {
 	if f.nats == nil {
@@ -81,13 +85,13 @@ func (f *Feed) UnreachableNATS() string {
 type sink struct {
 	Consumers
 	floor    *rpc.Floor
-	epoch    logid.Epoch // of the last Reset
-	revision int64       // of the last batch or Reset
+	epoch    logid.Epoch  // of the last Reset
+	revision atomic.Int64 // of the last batch or Reset
 }
 
 // Accept passes a batch to the consumers.
 func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
-	s.revision = b.Revision
+	s.revision.Store(b.Revision)
 	at := logid.FromProto(b.At)
 	s.DependOn(at)
 	s.AuthVersion(b.AuthRevision, at)
@@ -102,10 +106,11 @@ func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 // Reset tells the consumers that the feed continues at p.
 func (s *sink) Reset(ctx context.Context, p bus.Position) error {
 	// If the gateway continued, reads would wait for revisions that no longer exist while it looks healthy.
-	if floor := s.floor.Revision(); p.At.Epoch > s.epoch && p.Revision < min(floor, s.revision) {
+	if floor := s.floor.Revision(); p.At.Epoch > s.epoch && p.Revision < min(floor, s.revision.Load()) {
 		return fmt.Errorf("the cluster continues at revision %d, but this gateway has already served revision %d: %w", p.Revision, floor, cluster.ErrReplaced)
 	}
-	s.epoch, s.revision = p.At.Epoch, p.Revision
+	s.epoch = p.At.Epoch
+	s.revision.Store(p.Revision)
 	s.DependOn(p.At)
 	s.AuthVersion(p.AuthRevision, p.At)
 	if s.Cache != nil {

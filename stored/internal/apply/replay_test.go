@@ -152,6 +152,7 @@ func life(t *testing.T, log []*consensuspb.Entry, rows *rowstore.Store, faults b
 			advance(len(steps)) // a spill would wait for the checkpoint
 		}
 		n := min(1+r.IntN(40), len(log)-at)
+		m.Quiet = faults && r.IntN(2) == 0
 		effects, err := m.Apply(&consensuspb.DeliverResponse{Epoch: 1, ClusterId: 7, Term: 1, Entries: log[at : at+n]})
 		must(t, err)
 		at += n

@@ -29,6 +29,8 @@ type Board struct {
 
 	// Moving is called with the revision after which moving watchers need their events, unless it is nil.
 	Moving func(through int64)
+	// Received is called with the revision of a running gateway's change feed, unless it is nil.
+	Received func(through int64)
 	// Registered returns the registered gateways, and false while the store does not serve.
 	Registered func() ([]*logpb.Gateway, bool)
 	// Loads keeps the loads of the reports.
@@ -44,7 +46,8 @@ type report struct {
 	received time.Time
 }
 
-// Report replaces the state of one gateway, adds its load, and returns the digest of the registrations.
+// Report replaces the state of one gateway, adds its load, and passes the revision of its change feed to Received.
+// It returns the digest of the registrations.
 func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb.ReportStateResponse, error) {
 	state = proto.CloneOf(state) // a caller in this process shares the message
 	if state.Load != nil {
@@ -53,6 +56,9 @@ func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb
 		state.Load = nil
 	}
 	b.keep(state)
+	if b.Received != nil && state.FeedRevision != 0 {
+		b.Received(state.FeedRevision)
+	}
 	registered, serves := b.Registered()
 	if !serves {
 		return &storepb.ReportStateResponse{}, nil

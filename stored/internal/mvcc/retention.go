@@ -15,7 +15,8 @@ const (
 	retentionIdle = 2 * time.Second
 	// handoverIdle is the time that a client has to log in and to resume its watchers at another gateway.
 	handoverIdle = 5 * time.Second
-	// quietIdle is the time that a gateway has to give up on the publisher, and to turn to a store that has built no events.
+	// quietIdle is the time that a gateway has to report that its change feed is late, or to ask for the events that a quiet
+	// store has not built. Gateways report every two seconds.
 	quietIdle = 5 * time.Second
 	// retentionMax limits the delay of one purge, because a read can depend on a slow client.
 	retentionMax  = time.Minute
@@ -29,6 +30,7 @@ const (
 type Retention struct {
 	mu       sync.Mutex
 	through  int64   // the argument of the last call of Begin or BeginQuiet
+	quiet    int64   // the argument of the last call of BeginQuiet
 	reads    []int64 // the first revision of each read in flight
 	expected []expectedRead
 }
@@ -47,18 +49,31 @@ func (r *Retention) Handover(through int64) {
 }
 
 // Begin records that the change feed may not deliver the events since the previous call, up to a revision.
-func (r *Retention) Begin(through int64) { r.advance(through, retentionIdle) }
-
-// BeginQuiet is Begin for revisions whose events the store has not built. If the publisher fails before the gateways
-// have received them, only the history has them.
-func (r *Retention) BeginQuiet(through int64) { r.advance(through, quietIdle) }
-
-// advance expects a read of the revisions since the previous call.
-func (r *Retention) advance(through int64, within time.Duration) {
+func (r *Retention) Begin(through int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.expectLocked(r.through+1, within)
+	r.expectLocked(r.through+1, retentionIdle)
 	r.through = through
+}
+
+// BeginQuiet is Begin for revisions whose events the store has not built. If the publisher fails before the gateways
+// have received these events, only the history has them.
+func (r *Retention) BeginQuiet(through int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expectLocked(r.through+1, quietIdle)
+	r.through = through
+	r.quiet = through
+}
+
+// Received records that a gateway's change feed has reached a revision. It delays a purge only if the gateway lacks events
+// that the store has not built.
+func (r *Retention) Received(through int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if through < r.quiet {
+		r.expectLocked(through+1, quietIdle)
+	}
 }
 
 // Hold records a read of the history from a revision on, until release is called. Another read may follow it.
