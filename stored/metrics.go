@@ -24,7 +24,7 @@ type metrics struct {
 	applySeconds, commitSeconds, syncSeconds prometheus.Observer
 	puts, deletes, ranges, txns              prometheus.Counter
 	slowApplies                              prometheus.Counter
-	applied, synced, revision                prometheus.Gauge
+	applied, synced, revision, standby       prometheus.Gauge
 	outcomeBytes, outcomeStreams             prometheus.Gauge
 	outcomesLost                             prometheus.Counter
 	published, publishFailed                 prometheus.Counter
@@ -82,6 +82,7 @@ func newMetrics(r prometheus.Registerer, status func(withDiskBytes bool) *storep
 		reads:          counter("reads_total", "Read requests served in batches."),
 		scans:          counter("scans_total", "Large ranges served as streams."),
 		histories:      counter("histories_total", "Requests for the event history."),
+		standby:        gauge("standby", "1 while nobody reads from the store, so that it receives its entries in batches."),
 		readsWaiting:   gauge("waiting_read_batches", "Batches of reads that are waiting for the store to catch up."),
 		purgedVersions: counter("purged_versions_total", "Row versions removed after compactions."),
 		exported:       counter("exported_bytes_total", "Bytes sent to other stores in state transfers."),

@@ -3,6 +3,8 @@ package acceptance
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -71,4 +73,68 @@ func TestDeleteOfAnySizeReachesItsWatcherDespiteACompaction(t *testing.T) {
 			})
 		}
 	}, harness.Compact, harness.Split)
+}
+
+// TestWatchersOutliveThePublisherUnderOverload watches a rare key, so that only a gap in the change feed can leave a watcher
+// behind. The other writes replace each ring several times per second, and every write of the key is compacted at once.
+func TestWatchersOutliveThePublisherUnderOverload(t *testing.T) {
+	tier.Slow.Require(t)
+	opts := harness.Options{Members: 3, Env: []string{"QUARTET_STORED_RING_BYTES_MAX=1MiB", "QUARTET_GATEWAYD_WATCH_RING_BYTES=1MiB"}}
+	onFresh(t, opts, func(t *testing.T, tg *target) {
+		ctx, cancel := context.WithCancel(slowContext(t))
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		defer cancel()
+		for i := range 50 {
+			writers.Go(func() {
+				for ctx.Err() == nil {
+					_, _ = tg.client.Put(ctx, fmt.Sprint("load", i), strings.Repeat("v", 16<<10)) // only the watched key matters
+				}
+			})
+		}
+		var watches []clientv3.WatchChan
+		for _, endpoint := range tg.Endpoints() {
+			client, err := tg.Client(endpoint)
+			noError(t, err)
+			defer client.Close()
+			watches = append(watches, client.Watch(ctx, "rare", clientv3.WithPrevKV(), clientv3.WithCreatedNotify()))
+			<-watches[len(watches)-1]
+		}
+		var written []int64
+		writeFor := func(period time.Duration) {
+			for end := time.Now().Add(period); time.Now().Before(end); {
+				put, err := tg.client.Put(ctx, "rare", "v")
+				noError(t, err)
+				written = append(written, put.Header.Revision)
+				_, err = tg.client.Compact(ctx, put.Header.Revision)
+				noError(t, err)
+			}
+		}
+		writeFor(5 * time.Second) // longer than the other stores build events after an election
+		leader, _, err := tg.Leader(ctx)
+		noError(t, err)
+		publisher := fmt.Sprint("stored-", leader+1)
+		noError(t, tg.Pause(publisher)) // the other stores run ahead of it
+		writeFor(time.Second)
+		noError(t, tg.Kill(ctx, publisher))
+		writeFor(time.Second)
+		for i, watch := range watches {
+			var got []int64
+			for len(got) < len(written) {
+				resp, open := <-watch
+				if !open || resp.Canceled {
+					t.Fatalf("the watch at gateway %d has ended after %d of %d events: %v", i+1, len(got), len(written), resp.Err())
+				}
+				for _, e := range resp.Events {
+					if len(got) > 0 && e.PrevKv == nil {
+						t.Errorf("the event of revision %d lacks the previous value", e.Kv.ModRevision)
+					}
+					got = append(got, e.Kv.ModRevision)
+				}
+			}
+			if !slices.Equal(got, written) {
+				t.Errorf("gateway %d has sent the revisions %v, want %v", i+1, got, written)
+			}
+		}
+	}, harness.Split)
 }

@@ -86,6 +86,8 @@ type testCluster struct {
 	// streams whose name contains delayed.
 	linkDelay time.Duration
 	delayed   string
+	// bus carries the change feed, unless it is nil.
+	bus *lossyBus
 	// calls carries the calls of all members and gateways.
 	calls interceptor
 
@@ -99,6 +101,7 @@ type member struct {
 	lessorCalls interceptor
 
 	id               uint64
+	metrics          *prometheus.Registry
 	conn             grpc.ClientConnInterface
 	lessor           *leased.Leased
 	stop, stopLessor func()
@@ -161,9 +164,12 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 		cc.HeartbeatInterval, cc.ElectionTimeout, cc.DiskStallMax, config.Lease.SilenceMax = 10*time.Millisecond, 10*time.Second, time.Hour, time.Hour
 	}
 	config.Locate(assembly.Location{Name: cc.Name, Consensus: address(i), Store: storeAddress(i)})
-	daemons, err := assembly.Open(config, assembly.Deps{
-		Log: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry(), Dialer: &c.calls, FS: unsyncedFS{filesys.OS()},
-	})
+	m.metrics = prometheus.NewRegistry()
+	deps := assembly.Deps{Log: slog.New(slog.DiscardHandler), Metrics: m.metrics, Dialer: &c.calls, FS: unsyncedFS{filesys.OS()}}
+	if c.bus != nil {
+		deps.Bus = c.bus
+	}
+	daemons, err := assembly.Open(config, deps)
 	check(t, err)
 	m.id, _ = daemons.Services[0].(*consensusd.Consensusd).Membership()
 	if c.published != nil {
@@ -249,6 +255,9 @@ func (c *testCluster) startGateway(t *testing.T, change func(*gatewayd.Config)) 
 	config.Name, config.ClientListen, config.Consensus = "gateway-1", []string{"127.0.0.1:0"}, []string{address(0)}
 	g.metrics = prometheus.NewRegistry()
 	deps := gatewayd.Deps{Dialer: &g.calls, Metrics: g.metrics}
+	if c.bus != nil {
+		deps.Bus = c.bus
+	}
 	if c.bubble {
 		g.memory, deps.Network = bufconn.Listen(1<<16), g
 	} else {

@@ -11,6 +11,7 @@ import (
 	"time"
 	_ "unsafe" // for go:linkname
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
@@ -242,8 +243,13 @@ func (f *fleet) movesIn(d time.Duration) int64 {
 }
 
 // metric sums the series of a counter or gauge that have all the label values.
-func (g *gateway) metric(t *testing.T, name string, values ...string) (sum int) {
-	families, err := g.metrics.Gather()
+func (g *gateway) metric(t *testing.T, name string, values ...string) int {
+	return sumOfSeries(t, g.metrics, name, values...)
+}
+
+// sumOfSeries adds the counters and gauges of a name that have all the given label values.
+func sumOfSeries(t *testing.T, metrics prometheus.Gatherer, name string, values ...string) (sum int) {
+	families, err := metrics.Gather()
 	check(t, err)
 	for _, family := range families {
 		for _, series := range family.Metric {

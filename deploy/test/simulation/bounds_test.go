@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"time"
 	_ "unsafe" // for go:linkname
 )
 
@@ -22,6 +23,12 @@ var (
 	previewChangesMax int
 	//go:linkname shareBytesMax github.com/quartet-kv/quartet/services/lib/keyspace.shareBytesMax
 	shareBytesMax int64
+	//go:linkname eventsLinger github.com/quartet-kv/quartet/stored/internal/pipeline.eventsLinger
+	eventsLinger time.Duration
+	//go:linkname unusedMin github.com/quartet-kv/quartet/stored/internal/pipeline.unusedMin
+	unusedMin time.Duration
+	//go:linkname roundTripMax github.com/quartet-kv/quartet/stored/internal/pipeline.roundTripMax
+	roundTripMax time.Duration
 )
 
 // apply sets the limits for the whole process. No daemon may have started.
@@ -34,10 +41,15 @@ func (b bounds) apply() {
 	lower("writebackBytes", &writebackBytes, b.WritebackBytes)
 	lower("previewChangesMax", &previewChangesMax, b.PreviewChanges)
 	lower("shareBytesMax", &shareBytesMax, b.KeyspaceShareBytes)
+	if b.EagerStandby {
+		lower("eventsLinger", &eventsLinger, 200*time.Millisecond)
+		lower("unusedMin", &unusedMin, 100*time.Millisecond)
+		lower("roundTripMax", &roundTripMax, time.Second)
+	}
 }
 
 // lower sets a limit, unless value is 0. The linker accepts a name that does not exist, and the limit is then 0.
-func lower[T int | int64 | uint64](name string, limit *T, value T) {
+func lower[T int | ~int64 | uint64](name string, limit *T, value T) {
 	if *limit == 0 {
 		panic("simulation: the daemons have no variable " + name)
 	}

@@ -38,6 +38,10 @@ func (m *machine) examine(r slog.Record) {
 		}
 	case "the store has not responded; this member now votes without it":
 		w.journal.count("a member votes without its store")
+	case "the store is on standby":
+		w.journal.count("a store goes on standby")
+	case "no store has the missing changes in memory; asking for a summary of their keys":
+		w.journal.count("a gateway bridges a gap in its change feed")
 	case "store opened":
 		m.storesOpened.Add(1)
 	case "log recovered":

@@ -48,6 +48,7 @@ type State struct {
 	Keyspace  *keyspace.Keyspace
 	Rows      *rowstore.Store
 	Retention Retention
+	Standby   Standby
 	// MemoryLimit is the limit of the process for the budget.Allowance of a large read, or 0. It is set before the first read.
 	MemoryLimit int64
 	// Grown is true if a put was applied since the store was opened, and since a NOSPACE alarm was last cleared.
@@ -65,6 +66,7 @@ type State struct {
 // New returns the state that rows hold at a position.
 func New(ks *keyspace.Keyspace, rows *rowstore.Store, start View) *State {
 	s := &State{Keyspace: ks, Rows: rows}
+	s.Standby.wake = make(chan struct{}, 1)
 	s.SetAuth(auth.New())
 	s.SetGateways(nil)
 	s.Purging(start.Compact) // an earlier process may have begun
@@ -95,9 +97,14 @@ func (s *State) Publish(v View) {
 	close(old.next)
 }
 
-// Wait returns a view that covers a log position and a revision. The zero position requires nothing. Wait returns
-// errs.ErrNotReady when ctx ends, or at once if the position is of an earlier epoch or the store has passed it on another path.
+// Wait returns a view that covers a log position and a revision. It ends a standby rather than wait for a batch. With the
+// zero position, it waits for the entries that a standby has delayed. Wait returns errs.ErrNotReady when ctx ends, or at
+// once if the position is of an earlier epoch or the store has passed it on another path.
 func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, error) {
+	if at.IsZero() {
+		s.Standby.Use()
+		s.Standby.CatchUp(ctx)
+	}
 	for {
 		v := s.View()
 		if v.reached(at, revision) {
@@ -106,6 +113,7 @@ func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, e
 		if !at.IsZero() && (v.Log.Epoch > at.Epoch || (v.Log.Covers(at) && !v.descendsFrom(at))) {
 			return nil, errs.ErrNotReady
 		}
+		s.Standby.Use()
 		select {
 		case <-v.next:
 		case <-ctx.Done():
@@ -114,8 +122,11 @@ func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, e
 	}
 }
 
-// Reached reports whether Wait would return the present view.
-func (s *State) Reached(at logid.ID, revision int64) bool { return s.View().reached(at, revision) }
+// Reached reports whether Wait would return the present view at once. It counts as a read, and ends a standby.
+func (s *State) Reached(at logid.ID, revision int64) bool {
+	s.Standby.Use()
+	return (!at.IsZero() || !s.Standby.Active()) && s.View().reached(at, revision)
+}
 
 func (v *View) reached(at logid.ID, revision int64) bool {
 	return (at.IsZero() || !v.Unconfirmed && v.Log.Covers(at) && v.descendsFrom(at)) && v.Revision >= revision

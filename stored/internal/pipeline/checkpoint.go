@@ -14,17 +14,25 @@ import (
 // WaitSynced returns when a checkpoint covers an index, and starts that checkpoint if necessary. It
 // returns errs.ErrNotReady when ctx ends.
 func (p *Pipeline) WaitSynced(ctx context.Context, index logid.Index) error {
-	for v := p.State.View(); v.Log.Index < index; v = p.State.View() {
-		select {
-		case <-v.Changed():
-		case <-ctx.Done():
-			return errs.ErrNotReady
-		}
+	if err := p.waitApplied(ctx, index); err != nil {
+		return err
 	}
 	for s := p.synced.Load(); s.Log.Index < index; s = p.synced.Load() {
 		clock.Wake(p.wakeSync)
 		select {
 		case <-s.next:
+		case <-ctx.Done():
+			return errs.ErrNotReady
+		}
+	}
+	return nil
+}
+
+// waitApplied returns when the store has applied an index, or errs.ErrNotReady when ctx ends.
+func (p *Pipeline) waitApplied(ctx context.Context, index logid.Index) error {
+	for v := p.State.View(); v.Log.Index < index; v = p.State.View() {
+		select {
+		case <-v.Changed():
 		case <-ctx.Done():
 			return errs.ErrNotReady
 		}

@@ -18,6 +18,16 @@
 //
 // The view is unconfirmed until the local member reports that a leader has accepted its log.
 //
+// # Quiet stores and the standby
+//
+// With a bus, only the publisher's events reach the gateways. Every other store is quiet (quiet.go): it builds no
+// events, unless a gateway follows it or the term has just changed. It delays the purge of these revisions instead
+// (mvcc.Retention), so that its history can replace the events if the publisher fails.
+//
+// A quiet store that nobody uses goes on standby (report.go). It reports that to the local consensusd, and then receives
+// its entries late and in batches. A read, a status request or a stream of outcomes ends the standby (mvcc.Standby). A
+// request that names no log position first waits until the store has reached a new read index, for at most catchUpMax.
+//
 // # Invariants
 //
 //  1. Entries are received once and in order. Each stream starts after the last received entry.

@@ -59,6 +59,7 @@ type Metrics struct {
 	ApplySeconds, CommitSeconds  prometheus.Observer
 	SyncSeconds                  prometheus.Observer
 	Applied, Synced, Revision    prometheus.Gauge
+	Standby                      prometheus.Gauge
 }
 
 // Deps are what a Pipeline joins.
@@ -242,6 +243,9 @@ func eachTerm(r *consensuspb.DeliverResponse, apply func(*consensuspb.DeliverRes
 func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	start, began := p.Clock.Now(), time.Now()
 	p.Machine.Quiet = p.quiet(r, start)
+	if !p.Machine.Quiet || p.Hub.Streaming() || p.State.View().ClaimMember == p.Member() { // a gateway or the primary lessor waits
+		p.State.Standby.Use()
+	}
 	effects, err := p.Machine.Apply(r)
 	if err != nil {
 		return err

@@ -1,0 +1,186 @@
+package daemons
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/bus/memory"
+)
+
+// lossyBus is a bus that loses all batches while it is down.
+type lossyBus struct {
+	*memory.Bus
+	down atomic.Bool
+}
+
+func newLossyBus() *lossyBus { return &lossyBus{Bus: memory.New(bus.QueueLimits{})} }
+
+func (b *lossyBus) Publish(ctx context.Context, batch *buspb.Batch) error {
+	if b.down.Load() {
+		return nil
+	}
+	return b.Bus.Publish(ctx, batch)
+}
+
+// withBus runs a test in simulated time, on a cluster with a bus. The store of m0 publishes.
+func withBus(t *testing.T, size int, test func(*testing.T, *testCluster)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := &testCluster{bubble: true, bus: newLossyBus()}
+		test(t, c.start(t, size))
+	})
+}
+
+// writeUntilStandby writes until the stores of all followers are on standby, and therefore quiet.
+func (c *testCluster) writeUntilStandby(t *testing.T, conn *grpc.ClientConn) {
+	t.Helper()
+	eventually(t, "all followers are on standby", func() bool {
+		put(t, conn, "other", "")
+		time.Sleep(90 * time.Millisecond) // simulated
+		return !slices.ContainsFunc(c.members[1:], func(m *member) bool { return !m.onStandby(t) })
+	})
+}
+
+func (m *member) onStandby(t *testing.T) bool {
+	t.Helper()
+	return sumOfSeries(t, m.metrics, "quartet_stored_standby") == 1
+}
+
+// overwrites writes numbered values of the key "k", and checks that a watcher receives them with their previous values.
+type overwrites struct {
+	writer            *grpc.ClientConn
+	watch             etcdserverpb.Watch_WatchClient
+	padding           string
+	written, received int
+}
+
+func watchOverwrites(t *testing.T, writer, watcher *gateway, valueBytes int) *overwrites {
+	t.Helper()
+	o := &overwrites{writer: writer.conn(t), padding: strings.Repeat("v", valueBytes)}
+	revision := put(t, o.writer, "k", o.value(0))
+	var err error
+	o.watch, err = etcdserverpb.NewWatchClient(watcher.conn(t)).Watch(testContext(t), grpc.MaxCallRecvMsgSize(1<<30))
+	check(t, err)
+	create(t, o.watch, &etcdserverpb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision + 1, PrevKv: true})
+	return o
+}
+
+func (o *overwrites) value(n int) string { return fmt.Sprint(n, o.padding) }
+
+// writeAndCompact writes some values, and compacts all but the last.
+func (o *overwrites) writeAndCompact(t *testing.T, values int) {
+	t.Helper()
+	var revision int64
+	for range values {
+		o.written++
+		revision = put(t, o.writer, "k", o.value(o.written))
+	}
+	_, err := etcdserverpb.NewKVClient(o.writer).Compact(testContext(t), &etcdserverpb.CompactionRequest{Revision: revision})
+	check(t, err)
+}
+
+func (o *overwrites) receiveAll(t *testing.T) {
+	t.Helper()
+	for o.received < o.written {
+		resp, err := o.watch.Recv()
+		if err != nil || resp.Canceled {
+			t.Fatalf("the watch has ended after %d of %d events: %v, %v", o.received, o.written, resp, err)
+		}
+		for _, e := range resp.Events {
+			if string(e.PrevKv.GetValue()) != o.value(o.received) || string(e.Kv.Value) != o.value(o.received+1) {
+				t.Fatalf("event %d has the value %.10q after %.10q", o.received+1, e.Kv.Value, e.PrevKv.GetValue())
+			}
+			o.received++
+		}
+	}
+}
+
+func TestWatcherOutlivesThePublisherAndACompaction(t *testing.T) {
+	const follow, report = storepb.Store_Follow_FullMethodName, storepb.Handover_Report_FullMethodName
+	for name, row := range map[string]struct {
+		valueBytes int
+		blocked    string
+		late       time.Duration
+	}{
+		"a gateway that reports its lag": {10, follow, 30 * time.Second},
+		"a gateway that reports nothing": {10, follow + "|" + report, 3 * time.Second},
+		"more than any ring holds":       {1 << 20, follow, 10 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBus(t, 3, func(t *testing.T, c *testCluster) {
+				o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1")), row.valueBytes)
+				c.writeUntilStandby(t, o.writer)
+				c.bus.down.Store(true)
+				c.calls.block(row.blocked, errBlocked)
+				time.Sleep(2 * time.Second) // simulated; the earlier reports expire first
+				o.writeAndCompact(t, 40)
+				time.Sleep(row.late)
+				c.members[0].stop() // the only store that has built the events
+				c.bus.down.Store(false)
+				c.calls.unblock()
+				o.receiveAll(t)
+				o.writeAndCompact(t, 2)
+				o.receiveAll(t)
+			})
+		})
+	}
+}
+
+func TestLateGatewayIsServedFromTheRingOfThePublisher(t *testing.T) {
+	for name, leader := range map[string]int{"the same publisher": 0, "a new publisher": 2} {
+		t.Run(name, func(t *testing.T) {
+			withBus(t, 3, func(t *testing.T, c *testCluster) {
+				watcher := c.gateway(t, pinnedTo("m1"))
+				o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), watcher, 10)
+				c.writeUntilStandby(t, o.writer)
+				time.Sleep(time.Second) // simulated; the gateway has received everything
+				c.bus.down.Store(true)
+				c.calls.block(storepb.Store_Follow_FullMethodName+"|"+storepb.Handover_Report_FullMethodName, errBlocked)
+				c.moveLeader(t, leader)
+				if leader != 0 {
+					c.members[0].stop()
+				}
+				o.writeAndCompact(t, 5)
+				time.Sleep(20 * time.Second) // simulated; all stores have purged the revisions
+				c.calls.unblock()
+				o.receiveAll(t)
+			})
+		})
+	}
+}
+
+func TestGatewaysFollowTheirOwnStoresWhileTheBusIsDown(t *testing.T) {
+	withBus(t, 3, func(t *testing.T, c *testCluster) {
+		gateways := []*gateway{c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1")), c.gateway(t, pinnedTo("m2"))}
+		o := watchOverwrites(t, gateways[0], gateways[1], 10)
+		c.writeUntilStandby(t, o.writer)
+		c.bus.down.Store(true)
+		for i, g := range gateways {
+			eventually(t, "the gateway follows its own store", func() bool {
+				o.writeAndCompact(t, 1)
+				return slices.Equal(g.followedStores(), []string{storeAddress(i)})
+			})
+		}
+		o.receiveAll(t)
+		began := time.Now()
+		o.writeAndCompact(t, 1)
+		o.receiveAll(t)
+		if took := time.Since(began); took != 0 {
+			t.Errorf("an event from a followed store took %v of simulated time", took)
+		}
+		c.bus.down.Store(false)
+		c.writeUntilStandby(t, o.writer)
+	})
+}

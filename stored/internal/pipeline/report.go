@@ -1,0 +1,133 @@
+package pipeline
+
+import (
+	"context"
+	"time"
+
+	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+)
+
+const (
+	// reportEvery is the shortest time between two reports of progress.
+	reportEvery = 100 * time.Millisecond
+	// catchUpMax limits the wait of readers at the end of a standby. It exceeds the delays of the leader and of the local
+	// consensusd together, and matters only if one of them has failed.
+	catchUpMax = 50 * time.Millisecond
+)
+
+// The conditions for a standby. The cluster simulation relaxes them.
+var (
+	// unusedMin is how long nobody must have used the store.
+	unusedMin = time.Second
+	// roundTripMax is how long a read index may take. The first reader after a standby waits for one, so a member that is
+	// far from the leader never goes on standby.
+	roundTripMax = 5 * time.Millisecond
+)
+
+// reporter sends the store's progress on one Deliver stream, and begins and ends the standby.
+type reporter struct {
+	*Pipeline
+	stream consensuspb.Consensus_DeliverClient
+	own    bool // the stream is from the local consensusd
+
+	// unusedSince is the time of Clock at which the store was last used, or last failed to go on standby.
+	unusedSince time.Duration
+	// needed is nil unless the store is on standby.
+	needed <-chan struct{}
+}
+
+// run reports after each change, until ctx ends or the stream fails. A store without writes stays as it is, because
+// a standby would save nothing.
+func (r *reporter) run(ctx context.Context) {
+	defer r.endStandby()
+	r.unusedSince = r.Clock.Now()
+	for r.send() == nil {
+		// The pause ends at the same time as the process's other periodic work.
+		progressed := await(ctx, r.needed, clock.Next(reportEvery)) && await(ctx, r.needed, r.progress)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case !progressed:
+			r.catchUp(ctx)
+		case r.needed == nil:
+			r.maybeBeginStandby(ctx)
+		}
+	}
+}
+
+// await waits for an event, and returns false if the store is needed first or ctx ends.
+func await[T time.Time | struct{}](ctx context.Context, needed <-chan struct{}, event <-chan T) bool {
+	select {
+	case <-event:
+		return true
+	case <-needed:
+	case <-ctx.Done():
+	}
+	return false
+}
+
+func (r *reporter) send() error {
+	return r.stream.Send(&consensuspb.DeliverRequest{Progress: &consensuspb.DeliverProgress{
+		Applied: r.State.View().Log.Proto(), Synced: r.synced.Load().Log.Proto(), Standby: r.needed != nil,
+	}})
+}
+
+// maybeBeginStandby puts the store on standby if nobody has used it for unusedMin, and it could catch up quickly.
+func (r *reporter) maybeBeginStandby(ctx context.Context) {
+	now := r.Clock.Now()
+	if r.State.Standby.TakeUsed() || !r.own || !r.HasBus {
+		r.unusedSince = now
+	}
+	if now-r.unusedSince < unusedMin {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, roundTripMax)
+	defer cancel()
+	if _, err := r.AskReadIndex(ctx); err != nil {
+		r.unusedSince = now
+		return
+	}
+	r.needed = r.State.Standby.Begin()
+	r.Metrics.Standby.Set(1)
+	r.Log.Debug("the store is on standby")
+}
+
+// catchUp ends the standby once the store has the delayed entries. The report releases those at the local consensusd,
+// and the request for a read index releases those at the leader.
+func (r *reporter) catchUp(ctx context.Context) {
+	defer r.endStandby()
+	r.needed = nil
+	if r.send() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, catchUpMax)
+	defer cancel()
+	if index, err := r.AskReadIndex(ctx); err == nil {
+		_ = r.waitApplied(ctx, index) // a store that is behind serves what it has, as without a standby
+	}
+}
+
+func (r *reporter) endStandby() {
+	r.Metrics.Standby.Set(0)
+	r.State.Standby.End()
+}
+
+// AskReadIndex returns an index at or above every committed entry. It asks the local consensusd, which need not lead.
+func (p *Pipeline) AskReadIndex(ctx context.Context) (logid.Index, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conn, err := p.Dialer.Dial(p.Consensus[0], dial.Control)
+	if err != nil {
+		return 0, err
+	}
+	stream, err := consensuspb.NewReadIndexesClient(conn).Stream(ctx)
+	if err != nil {
+		return 0, err
+	}
+	_ = stream.Send(&consensuspb.ReadIndexRequest{}) // Recv returns the error
+	response, err := stream.Recv()
+	return logid.Index(response.GetRead().GetIndex()), err
+}
