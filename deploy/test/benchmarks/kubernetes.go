@@ -95,12 +95,19 @@ func (t *trial) connectAPIServersTo(fronts []front) *bench.Target {
 
 // watchAndCompact watches a prefix on each connection and compacts periodically, until stop is called.
 func (t *trial) watchAndCompact(ctx context.Context, at *bench.Target, prefix string) (stop func()) {
+	return t.watch(ctx, at, prefix, func(ctx context.Context) error { return compactPeriodically(ctx, at.Clients[0]) })
+}
+
+// watch watches a prefix on each connection and runs the other tasks, until stop is called.
+func (t *trial) watch(ctx context.Context, at *bench.Target, prefix string, others ...func(context.Context) error) (stop func()) {
 	running, cancel := context.WithCancel(ctx)
 	var background errgroup.Group
 	for _, client := range at.Clients {
 		background.Go(func() error { return t.watchPrefix(running, client, prefix) })
 	}
-	background.Go(func() error { return compactPeriodically(running, at.Clients[0]) })
+	for _, task := range others {
+		background.Go(func() error { return task(running) })
+	}
 	return func() {
 		cancel()
 		t.err = errors.Join(t.err, background.Wait())

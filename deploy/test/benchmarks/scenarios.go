@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	cryptorand "crypto/rand"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -80,7 +81,7 @@ const (
 const (
 	putTitle    = "put, 1000 clients"
 	loadTitle   = "bulk load, 64 puts per transaction"
-	updateTitle = "300 updates per second"
+	updateTitle = "300 updates per second, three watches"
 )
 
 // manyClients is the load under which throughput is measured.
@@ -118,9 +119,11 @@ var scenarios = []scenario{
 	{name: "light", split: true, run: runLightScenario, figures: []score{
 		{workload: "idle", measure: "CPU, ms per second"},
 		{workload: "put, one client", measure: "p50, ms"},
+		{workload: "put, one client", measure: "write calls per put"},
 		{workload: "linearizable get, one client", measure: "p50, ms"},
 	}},
 	{name: "updates", split: true, run: runUpdateScenario, figures: []score{
+		{workload: updateTitle, measure: "p50, ms"},
 		{workload: updateTitle, measure: "CPU, µs per update"},
 		{workload: updateTitle, measure: "memory, MiB"},
 	}},
@@ -193,7 +196,24 @@ func runGetScenario(ctx context.Context, t *trial) []float64 {
 func runLightScenario(ctx context.Context, t *trial) []float64 {
 	idle := t.idleMillis(ctx)
 	loadPods(ctx, t, podKeys, podValueBytes)
-	return []float64{idle, t.singleClientP50(ctx, putAnyPod), t.singleClientP50(ctx, getAnyPod(podKeys))}
+	puts := 0
+	before := t.writeCalls()
+	putP50 := t.singleClientP50(ctx, func(ctx context.Context, l *bench.Load, worker int) error {
+		puts++
+		return putAnyPod(ctx, l, worker)
+	})
+	writesPerPut := float64(t.writeCalls()-before) / float64(puts)
+	return []float64{idle, putP50, writesPerPut, t.singleClientP50(ctx, getAnyPod(podKeys))}
+}
+
+// writeCalls returns the number of write system calls that the servers have made, on files and sockets alike.
+func (t *trial) writeCalls() (total int64) {
+	all, err := t.cluster.Activities()
+	t.err = errors.Join(t.err, err)
+	for _, a := range all {
+		total += a.Writes
+	}
+	return total
 }
 
 // idleMillis returns the CPU time, in ms per second, that the servers use without requests.
@@ -214,10 +234,16 @@ func runModerateScenario(ctx context.Context, t *trial) (values []float64) {
 
 func runUpdateScenario(ctx context.Context, t *trial) []float64 {
 	loadPods(ctx, t, updateKeys, updateValueBytes)
+	at := t.connectAPIServers()
+	if t.err != nil {
+		return nil
+	}
+	stop := t.watch(ctx, at, podPrefix)
+	defer stop()
 	cfg := bench.Config{Conns: updateClients, Clients: updateClients, Rate: updatesPerSecond}
 	data := dataset{podKey, func(int, int) string { return randomValue(updateValueBytes) }}
 	r := t.run(ctx, cfg, data.updateAny(updateKeys))
-	return []float64{r.cpuMicrosPerOp(), r.memoryMiB()}
+	return []float64{r.p50Millis(), r.cpuMicrosPerOp(), r.memoryMiB()}
 }
 
 // loadPods writes the first keys once each, and waits for the writes that the servers defer. Those
