@@ -14,13 +14,9 @@ const (
 	cpuPeriodMicros = 100_000
 )
 
-// LimitCPU moves a running process into a new cgroup with a quota of the given number of cores. Close removes the
-// cgroup. LimitCPU needs Linux and the permission to create cgroups.
-func (c *Cluster) LimitCPU(name string, cores float64) error {
-	p := c.process(name)
-	if p == nil {
-		return fmt.Errorf("unknown process %q", name)
-	}
+// LimitCPU moves running processes into one new cgroup, where they share a quota of the given number of cores.
+// Close removes the cgroup. LimitCPU needs Linux and the permission to create cgroups.
+func (c *Cluster) LimitCPU(cores float64, names ...string) error {
 	parent, quotaFile := cgroupRoot, "cpu.max"
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err != nil { // cgroup v1
 		parent, quotaFile = filepath.Join(cgroupRoot, "cpu"), "cpu.cfs_quota_us"
@@ -35,7 +31,15 @@ func (c *Cluster) LimitCPU(name string, cores float64) error {
 	write := func(file string, value int) error {
 		return os.WriteFile(filepath.Join(dir, file), []byte(strconv.Itoa(value)), 0)
 	}
-	return errors.Join(write(quotaFile, int(cores*cpuPeriodMicros)), write("cgroup.procs", p.PID))
+	err = write(quotaFile, int(cores*cpuPeriodMicros))
+	for _, name := range names {
+		p := c.process(name)
+		if p == nil {
+			return fmt.Errorf("unknown process %q", name)
+		}
+		err = errors.Join(err, write("cgroup.procs", p.PID))
+	}
+	return err
 }
 
 // removeCgroups removes the cgroups of LimitCPU. Their processes must have exited.

@@ -99,7 +99,7 @@ func (c *capacityTrial) addGateway(ctx context.Context) error {
 	err = bench.Times(ctx, capacityWarmPasses*capacityKeys, capacityReaders, func(ctx context.Context, n int) error {
 		return getUndecoded(ctx, conns[0], n%capacityKeys, true)
 	})
-	return errors.Join(err, c.cluster.LimitCPU(f.process, capacityCores))
+	return errors.Join(err, c.cluster.LimitCPU(capacityCores, f.process))
 }
 
 func (c *capacityTrial) get(serializable bool) operation {

@@ -135,6 +135,8 @@ var scenarios = []scenario{
 	{name: "uncached-pages", split: true, separate: true, run: runUncachedPagesScenario, figures: uncachedPagesFigures},
 	{name: "uncached-gets", split: true, separate: true, run: runUncachedGetsScenario, figures: uncachedGetsFigures},
 	{name: "large-updates", split: true, separate: true, run: runLargeUpdatesScenario, figures: largeUpdatesFigures},
+	{name: "limited-put", split: true, separate: true, cgroups: true, run: runLimitedPutScenario, figures: limitedPutFigures},
+	{name: "limited-updates", split: true, separate: true, cgroups: true, run: runLimitedUpdatesScenario, figures: limitedUpdatesFigures},
 	{name: "feed", split: true, separate: true, fronts: true, run: runFeedScenario, figures: feedFigures},
 	{name: "elasticity", proxy: true, membersMin: elasticServers, run: runElasticityScenario, figures: elasticityFigures},
 	{name: "distance", distant: true, membersMin: 3, run: runDistanceScenario, figures: distanceFigures()},

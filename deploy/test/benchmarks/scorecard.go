@@ -78,6 +78,10 @@ and the column "member" shows compact members of this build without added gatewa
 that of all processes except separate gateways. The large-updates and feed scenarios have three watches
 and compaction. The feed scenario counts the bytes that a gateway receives while another one updates pods.
 
+The limited-put and limited-updates scenarios repeat put and large-updates through such gateways, but each
+member has a fifth of a core for all its daemons. Gateways and NATS have no limit, so their CPU comes on top.
+These scenarios create cgroups, so they need root and run only if --scenarios names them.
+
 The distance scenario delays the traffic between members by a round trip of 40 ms, and each sync by 5 ms.
 It measures small requests without and with auth, and large puts. It needs strace, and runs only on request.
 
