@@ -48,6 +48,8 @@ type Binaries struct {
 	Variables []string
 	// Overlay to build Quartet with: a file as Go's -overlay takes it.
 	Overlay string
+	// Static builds the programs without cgo, so that they run in an image without a C library.
+	Static bool
 
 	dir string
 	mu  struct {
@@ -162,7 +164,15 @@ func (b *Binaries) buildQuartet(ctx context.Context) (string, error) {
 	if err := os.MkdirAll(b.dir, 0o700); err != nil {
 		return "", err
 	}
-	return out, run(ctx, "", nil, "go", append(args, quartetPackage, out)...)
+	return out, run(ctx, "", b.buildEnv(), "go", append(args, quartetPackage, out)...)
+}
+
+// buildEnv returns the variables that every build adds to the environment.
+func (b *Binaries) buildEnv() []string {
+	if b.Static {
+		return []string{"CGO_ENABLED=0"}
+	}
+	return nil
 }
 
 // inheritedTags returns the build tags in GOFLAGS, which a -tags on the command line would replace.
@@ -183,7 +193,7 @@ func (b *Binaries) buildApart(ctx context.Context, module string) (string, error
 	if err != nil {
 		return "", fmt.Errorf("find module %s: %w", deployModule, err)
 	}
-	env := []string{"GOWORK=off"}
+	env := append(b.buildEnv(), "GOWORK=off")
 	if !b.Fetch {
 		env = append(env, "GOPROXY=off")
 	}

@@ -41,6 +41,8 @@ type Options struct {
 	Args   []string // appended to the command line of every main process
 	// Endpoints (host:port) are where a Running cluster serves.
 	Endpoints []string
+	// Processes are the servers of a Running cluster whose resource usage is measured. Close leaves them running.
+	Processes []Process
 	// DescriptorLimit is the limit of open file descriptors of every process. 0 keeps the caller's limit.
 	DescriptorLimit int
 	// ElectionTimeout replaces the default of 1 s, and the heartbeat interval becomes a tenth of it.

@@ -21,13 +21,19 @@ const (
 	Etcd36 Kind = "etcd36"
 	// Running is a cluster that something else has started, and ends.
 	Running Kind = "running"
+	// Compose is the cluster of docker-compose.yml, and Etcd37Docker is three containers of etcd 3.7. The benchmarks
+	// start these containers, and pass them to Start as a Running cluster.
+	Compose      Kind = "compose"
+	Etcd37Docker Kind = "etcd37-docker"
 )
 
 // Kinds lists the targets of the acceptance suite and the benchmarks, Quartet's first.
 func Kinds() []Kind { return []Kind{Up, Compact, Split, Etcd37, Etcd34} }
 
 // Quartet reports whether k is a composition of Quartet rather than an etcd.
-func (k Kind) Quartet() bool { return k == Up || k == Compact || k == Split || k == Running }
+func (k Kind) Quartet() bool {
+	return k == Up || k == Compact || k == Split || k == Running || k == Compose
+}
 
 // ParseKinds reads a comma-separated list of kinds.
 func ParseKinds(list string) ([]Kind, error) {

@@ -16,9 +16,12 @@ type Usage struct {
 	PeakRSS int64         // bytes: the sum of each process's highest resident set
 }
 
-// CPU is what each process that runs now has used since it started, by name. Linux only.
+// measured returns the processes whose usage counts: those that the harness controls, and Options.Processes.
+func (c *Cluster) measured() []Process { return append(c.Processes(), c.opts.Processes...) }
+
+// CPU returns the CPU time that each running process has used since it started, by name. Linux only.
 func (c *Cluster) CPU() (map[string]time.Duration, error) {
-	return perProcess(c.Processes(), func(p Process) (time.Duration, error) { return processCPU(p.PID) })
+	return perProcess(c.measured(), func(p Process) (time.Duration, error) { return processCPU(p.PID) })
 }
 
 // Usage sums over all processes that run now. Linux only.
@@ -28,7 +31,7 @@ func (c *Cluster) Usage() (Usage, error) {
 	if err != nil {
 		return u, err
 	}
-	for _, p := range c.Processes() {
+	for _, p := range c.measured() {
 		rss, err := processPeakRSS(p.PID)
 		if err != nil {
 			return u, fmt.Errorf("usage of process %s: %w", p.Name, err)
@@ -49,7 +52,7 @@ type Footprint struct {
 
 // Footprints returns the Footprint of each running process, by name. Linux only.
 func (c *Cluster) Footprints() (map[string]Footprint, error) {
-	return perProcess(c.Processes(), func(p Process) (Footprint, error) { return processFootprint(p.PID) })
+	return perProcess(c.measured(), func(p Process) (Footprint, error) { return processFootprint(p.PID) })
 }
 
 // DataBytes returns the disk space that is allocated to all data directories.
@@ -91,7 +94,7 @@ type Activity struct {
 
 // Activities returns the Activity of each running process, by name. Linux only.
 func (c *Cluster) Activities() (map[string]Activity, error) {
-	processes := c.Processes()
+	processes := c.measured()
 	segments, err := segmentsBetween(processes)
 	if err != nil {
 		return nil, fmt.Errorf("counting TCP segments: %w", err)

@@ -9,7 +9,10 @@
 package main
 
 import (
+	"context"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
 )
@@ -23,7 +26,10 @@ func main() {
 	}
 	root.AddCommand(backupCommand(), countsCommand(), gatewaysCommand(), growthCommand(),
 		leasesCommand(), meanwhileCommand(), migrateCommand(), scorecardCommand())
-	if root.Execute() != nil {
+	// The first signal ends the run and removes its containers and cgroups. A second signal ends the process at once.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop)
+	if root.ExecuteContext(ctx) != nil {
 		os.Exit(1)
 	}
 }

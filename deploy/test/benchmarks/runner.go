@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -81,6 +82,13 @@ type fixture struct {
 
 func (j job[R]) run(ctx context.Context, log *slog.Logger) (result R, err error) {
 	f := &fixture{bins: j.options.Binaries, log: log}
+	if inContainers(j.options.Kind) {
+		p := newProject(j.options)
+		defer func() { err = errors.Join(err, p.remove(ctx)) }()
+		if j.options, err = p.start(ctx); err != nil {
+			return result, err
+		}
+	}
 	if f.cluster, err = harness.Start(ctx, j.options); err != nil {
 		return result, err
 	}
@@ -135,8 +143,14 @@ func httpGet(ctx context.Context, url string) ([]byte, error) {
 
 // checkClusters reads --targets, which must name only supported kinds, and checks --members.
 func checkClusters(c *bench.Clusters, membersMin int, supported ...harness.Kind) error {
-	err := c.ParseTargets()
-	if err == nil && len(c.Targets) == 0 {
+	if c.TargetList != "" { // ParseTargets would refuse the kinds that run in containers
+		c.Targets = nil
+		for _, name := range strings.Fields(strings.ReplaceAll(c.TargetList, ",", " ")) {
+			c.Targets = append(c.Targets, harness.Kind(name))
+		}
+	}
+	var err error
+	if len(c.Targets) == 0 {
 		err = errors.New("nothing to measure: set --targets to the clusters to start")
 	}
 	return errors.Join(err, bench.OneOf("targets", supported, c.Targets...), bench.AtLeast("members", c.Members, membersMin))

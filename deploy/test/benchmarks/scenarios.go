@@ -20,6 +20,8 @@ type scenario struct {
 	name string
 	// split makes the scenario run on split clusters as well.
 	split bool
+	// containers makes the scenario run on the targets in Docker as well.
+	containers bool
 	// selfHeal runs the scenario with --self-heal, and therefore only on this build.
 	selfHeal bool
 	// mutualTLS makes clients and peers use certificates.
@@ -93,7 +95,7 @@ var scenarios = []scenario{
 	{name: "nodes", split: true, run: runNodesScenario, figures: nodesFigures},
 	{name: "size", large: true, run: runSizeScenario, figures: sizeFigures},
 	{name: "engine", large: true, run: runEngineScenario, figures: engineFigures},
-	{name: "put", split: true, run: runPutScenario, figures: []score{
+	{name: "put", split: true, containers: true, run: runPutScenario, figures: []score{
 		{workload: putTitle, measure: "CPU, µs per put", betterEtcd: true},
 		{workload: putTitle, measure: "puts per second", betterEtcd: true, higherIsBetter: true},
 		{workload: putTitle, measure: "disk, bytes per put", betterEtcd: true},
@@ -116,13 +118,13 @@ var scenarios = []scenario{
 	{name: "get", run: runGetScenario, figures: []score{
 		{workload: "linearizable get, 1000 clients", measure: "CPU, µs per get"},
 	}},
-	{name: "light", split: true, run: runLightScenario, figures: []score{
+	{name: "light", split: true, containers: true, run: runLightScenario, figures: []score{
 		{workload: "idle", measure: "CPU, ms per second"},
 		{workload: "put, one client", measure: "p50, ms"},
 		{workload: "put, one client", measure: "write calls per put"},
 		{workload: "linearizable get, one client", measure: "p50, ms"},
 	}},
-	{name: "updates", split: true, run: runUpdateScenario, figures: []score{
+	{name: "updates", split: true, containers: true, run: runUpdateScenario, figures: []score{
 		{workload: updateTitle, measure: "p50, ms"},
 		{workload: updateTitle, measure: "CPU, µs per update"},
 		{workload: updateTitle, measure: "memory, MiB"},

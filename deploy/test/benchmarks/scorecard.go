@@ -82,6 +82,12 @@ The limited-put and limited-updates scenarios repeat put and large-updates throu
 member has a fifth of a core for all its daemons. Gateways and NATS have no limit, so their CPU comes on top.
 These scenarios create cgroups, so they need root and run only if --scenarios names them.
 
+The target compose is the cluster of docker-compose.yml with its defaults: TLS between the daemons, one gateway
+and the balancer. Its ratios are to the target etcd37-docker, three etcd containers on one Docker network. Clients
+use the published ports. Both targets run only the put, light and updates scenarios, and need root, a local
+Docker with Compose, and static programs. Their usage is that of each container's main process, so it omits
+health checks and Docker's own processes.
+
 The distance scenario delays the traffic between members by a round trip of 40 ms, and each sync by 5 ms.
 It measures small requests without and with auth, and large puts. It needs strace, and runs only on request.
 
@@ -96,12 +102,14 @@ Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked 
 the better of etcd 3.7 and 3.4. In the rows marked ‡, it is to the column "member". With the default
 flags the run takes two to three hours.`,
 		Example: "  go run ./deploy/test/benchmarks scorecard --previous-binary old/quartet\n" +
-			"  go run ./deploy/test/benchmarks scorecard --scenarios put --targets compact,etcd37",
+			"  go run ./deploy/test/benchmarks scorecard --scenarios put --targets compact,etcd37\n" +
+			"  go run ./deploy/test/benchmarks scorecard --scenarios light,updates,put --targets compose,etcd37-docker",
 		Args: cobra.NoArgs,
 		RunE: bench.RunAndWrite(&c, &c.Clusters, runScorecard, func(w io.Writer, _ scorecard, lines []scoreLine) error { return writeScorecard(w, lines) }),
 	}
 	f := cmd.Flags()
 	c.AddClusterFlags(f)
+	f.Lookup("targets").Usage = "comma-separated clusters to start and measure: compact, split, compose, etcd37, etcd37-docker, etcd34"
 	f.StringVar(&c.previous, "previous-binary", "", "an older quartet program to measure as well")
 	f.StringSliceVar(&c.scenarios, "scenarios", c.scenarios, "scenarios to run, in order")
 	f.IntVar(&c.rounds, "rounds", c.rounds, "number of rounds of each scenario")
@@ -119,9 +127,13 @@ func (c *scorecard) check() (err error) {
 	if c.podBytes, err = humanize.ParseBytes(c.podSize); err != nil || c.podBytes == 0 {
 		err = fmt.Errorf("--pod-bytes %q: use a size such as 500MB or 10GB", c.podSize)
 	}
+	err = errors.Join(err, checkClusters(&c.Clusters, 1,
+		harness.Compact, harness.Split, harness.Compose, harness.Etcd37, harness.Etcd37Docker, harness.Etcd34))
+	if slices.ContainsFunc(c.Targets, inContainers) && c.Members != containerMembers {
+		err = errors.Join(err, fmt.Errorf("--members %d: the targets in containers have %d members", c.Members, containerMembers))
+	}
 	return errors.Join(err, bench.Positive("objects", c.objects), bench.AtLeast("nodes", c.nodes, nodeClients),
 		bench.AtLeast("fleet-watchers", c.fleetWatchers, fleetWatchersMin),
-		checkClusters(&c.Clusters, 1, harness.Compact, harness.Split, harness.Etcd37, harness.Etcd34),
 		bench.OneOf("scenarios", scenarioNames(), c.scenarios...), bench.Positive("rounds", c.rounds), bench.Positive("duration", c.duration), bench.Positive("load-keys", c.loadKeys))
 }
 
@@ -150,11 +162,12 @@ const (
 
 // contenders returns what a scenario runs on.
 func (c *scorecard) contenders(s scenario, bins *harness.Binaries) []contender {
-	all := contendersOf(c.Targets, bins, c.previous)
+	targets := slices.DeleteFunc(slices.Clone(c.Targets), func(k harness.Kind) bool { return inContainers(k) && !s.containers })
+	all := contendersOf(targets, bins, c.previous)
 	if s.proxy && slices.Contains(c.Targets, harness.Etcd37) {
 		all = append(all, contender{proxyColumn, harness.Etcd37, bins})
 	}
-	if s.separate && !s.fronts && slices.ContainsFunc(c.Targets, harness.Kind.Quartet) {
+	if s.separate && !s.fronts && slices.ContainsFunc(targets, harness.Kind.Quartet) {
 		all = append(all, contender{memberColumn, harness.Compact, bins})
 	}
 	return slices.DeleteFunc(all, func(who contender) bool {
@@ -194,6 +207,7 @@ func runScorecard(ctx context.Context, c scorecard, log *slog.Logger) (lines []s
 		return nil, err
 	}
 	err = c.WithBinaries(func(bins *harness.Binaries) (failed error) {
+		bins.Static = slices.ContainsFunc(c.Targets, inContainers)
 		for _, name := range c.scenarios {
 			s := scenarios[slices.Index(scenarioNames(), name)]
 			if c.Members < s.membersMin {
@@ -263,6 +277,8 @@ func (l scoreLine) reference() float64 {
 	switch {
 	case l.againstMember:
 		return l.values[memberColumn]
+	case l.mode == harness.Compose:
+		return l.values[string(harness.Etcd37Docker)]
 	case !l.betterEtcd:
 		return v37
 	case l.higherIsBetter || v37 == 0 || v34 == 0:
@@ -274,14 +290,15 @@ func (l scoreLine) reference() float64 {
 // writeScorecard writes the lines as a Markdown table.
 func writeScorecard(w io.Writer, lines []scoreLine) error {
 	var columns []string
-	for _, column := range []string{presentColumn, previousColumn, memberColumn, string(harness.Etcd37), proxyColumn, string(harness.Etcd34)} {
+	for _, column := range []string{presentColumn, previousColumn, memberColumn,
+		string(harness.Etcd37), string(harness.Etcd37Docker), proxyColumn, string(harness.Etcd34)} {
 		if slices.ContainsFunc(lines, func(l scoreLine) bool { _, ok := l.values[column]; return ok }) {
 			columns = append(columns, column)
 		}
 	}
 	return bench.WriteTable(w, "", "workload | mode | measure | "+strings.Join(columns, " | "), lines, func(l scoreLine) string {
 		cells := []string{l.workload, string(l.mode), l.measure}
-		if l.betterEtcd {
+		if l.betterEtcd && l.mode != harness.Compose {
 			cells[2] += " †"
 		}
 		if l.againstMember {
