@@ -15,8 +15,6 @@ import (
 // the bottleneck when they share two cores with the gateways and the clients.
 const memberCores = 0.2
 
-const limitedMembersMeasure = "members' CPU, ms per second"
-
 var (
 	limitedPutFigures     = limitedFigures(putTitle, "puts")
 	limitedUpdatesFigures = limitedFigures("updates of random 8 KiB, 200 clients", "updates")
@@ -26,7 +24,7 @@ func limitedFigures(load, operations string) []score {
 	title := fmt.Sprintf("members of %v cores: %s", memberCores, load)
 	return []score{
 		{workload: title, measure: operations + " per second", higherIsBetter: true},
-		{workload: title, measure: limitedMembersMeasure},
+		{workload: title, measure: "members' CPU, ms per second"},
 		{workload: title, measure: "CPU of gateways and NATS, ms per second"},
 	}
 }

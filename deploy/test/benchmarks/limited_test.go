@@ -1,36 +1,65 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-func TestDaemonsOfALimitedMemberShareOneQuota(t *testing.T) {
+func TestLimitedScenariosPutEachMemberIntoOneCgroup(t *testing.T) {
 	tier.Long.Require(t)
 	if os.Geteuid() != 0 {
 		t.Skip("creating cgroups needs root")
 	}
 	c := defaultScorecard()
-	c.TargetList = "split"
-	c.scenarios = []string{"limited-put", "limited-updates"}
-	c.Members = 1
-	c.rounds = 1
-	c.duration = 3 * time.Second
-	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
-	must(t, err)
-	if len(lines) != len(limitedPutFigures)+len(limitedUpdatesFigures) {
-		t.Fatalf("got %v, want one line for each figure", lines)
-	}
-	// The margin covers clock ticks and a partial period of the quota.
-	const millisPerSecondMax = 1.15 * memberCores * 1000
-	for _, l := range lines {
-		value := l.values[presentColumn]
-		if !(value > 0) || l.measure == limitedMembersMeasure && max(value, l.values[memberColumn]) > millisPerSecondMax {
-			t.Errorf("%s, %s: %v", l.workload, l.measure, l.values)
+	c.duration = time.Second
+	for _, name := range []string{"limited-put", "limited-updates"} {
+		s := scenarios[slices.Index(scenarioNames(), name)]
+		run := s.run
+		s.run = func(ctx context.Context, trial *trial) []float64 {
+			values := run(ctx, trial)
+			requireOneCgroupPerMember(t, trial.cluster)
+			return values
 		}
+		j := c.trialJob(s, contender{column: presentColumn, kind: harness.Split})
+		results, err := runJobs(t.Context(), &c.Clusters, slog.New(slog.DiscardHandler), 1, []job[[]float64]{j})
+		must(t, err)
+		if values := results[0][0]; len(values) != len(s.figures) || !(slices.Min(values) > 0) {
+			t.Errorf("%s measured %v", name, values)
+		}
+	}
+}
+
+// requireOneCgroupPerMember checks that each member's daemons share a cgroup, and that all other processes are in the test's.
+func requireOneCgroupPerMember(t *testing.T, cluster *harness.Cluster) {
+	cgroupOf := func(pid int) string {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))
+		must(t, err)
+		return string(text)
+	}
+	own := cgroupOf(os.Getpid())
+	names := make(map[string][]string) // by cgroup
+	for _, p := range cluster.Processes() {
+		if cgroup := cgroupOf(p.PID); cgroup != own {
+			names[cgroup] = append(names[cgroup], p.Name)
+		}
+	}
+	var got []string
+	for _, group := range names {
+		slices.Sort(group)
+		got = append(got, strings.Join(group, "+"))
+	}
+	slices.Sort(got)
+	want := []string{"consensusd-1+leased-1+stored-1", "consensusd-2+leased-2+stored-2", "consensusd-3+leased-3+stored-3"}
+	if !slices.Equal(got, want) {
+		t.Errorf("the cgroups contain %v, want %v", got, want)
 	}
 }
