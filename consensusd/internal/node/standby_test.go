@@ -3,6 +3,8 @@ package node_test
 import (
 	"slices"
 	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // standbyWorld returns a cluster whose stores are all on standby. The leader has just ranked its followers: the entries go
@@ -83,7 +85,13 @@ func TestHeldAppendsAreReleased(t *testing.T) {
 }
 
 func TestHeldEntriesAreLimitedInBytes(t *testing.T) {
-	_, lead, _, held := standbyWorld(t, 3)
+	w, lead, _, held := standbyWorld(t, 3)
+	w.forge = func(p packet) []packet {
+		if slices.ContainsFunc(p.messages, (*raftpb.Message).GetReject) {
+			t.Error("an append has overtaken the held ones")
+		}
+		return []packet{p}
+	}
 	for range 20 {
 		lead.commit(t, 100<<10)
 		if behind := lead.lastIndex() - held[0].lastIndex(); behind > 3 {

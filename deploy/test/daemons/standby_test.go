@@ -88,6 +88,11 @@ func TestMemberOnStandbyIsCurrentAtOnce(t *testing.T) {
 			check(t, err)
 			return hash.HashRevision
 		},
+		"defragmentation": func(t *testing.T, c *testCluster, i int, _ *gateway) int64 {
+			_, err := storepb.NewStoreClient(c.members[i].conn).Reclaim(testContext(t), &storepb.ReclaimRequest{})
+			check(t, err)
+			return c.members[i].appliedRevision(t)
+		},
 		"leadership transfer": func(t *testing.T, c *testCluster, i int, _ *gateway) int64 {
 			_, err := consensuspb.NewMembersClient(c.members[0].conn).MoveLeader(testContext(t), &consensuspb.MoveLeaderRequest{Target: c.members[i].id})
 			check(t, err)
@@ -218,6 +223,23 @@ func TestPrimaryLessorOfAFollowerKeepsItsStoreAwake(t *testing.T) {
 		check(t, err)
 		if took := time.Since(began); took != 0 {
 			t.Errorf("the first keep-alive of a lease took %v", took)
+		}
+	})
+}
+
+func TestStoreThatSendsOutcomesStaysAwake(t *testing.T) {
+	withBus(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, pinnedTo("m0"))
+		c.leaveFollowersBehind(t, g)
+		g.calls.block(storeAddress(0)+storepb.Store_Outcomes_FullMethodName, errBlocked)
+		conn := g.conn(t)
+		for range 30 {
+			began := time.Now()
+			put(t, conn, "k", "v")
+			if took := time.Since(began); took != 0 {
+				t.Fatalf("a put whose outcome comes from a follower took %v", took)
+			}
+			time.Sleep(100 * time.Millisecond)
 		}
 	})
 }

@@ -14,14 +14,15 @@ import (
 
 func TestQuietMachineReadsOnlyTheValuesThatARequestNeeds(t *testing.T) {
 	for op, needsValue := range map[string]bool{
-		`put {key: "a"}`:                        false,
-		`put {key: "a" prev_kv: true}`:          true,
-		`put {key: "a" ignore_value: true}`:     true,
-		`delete_range {key: "a"}`:               false,
-		`delete_range {key: "a" prev_kv: true}`: true,
+		`put {key: "a"}`:                          false,
+		`put {key: "a" prev_kv: true}`:            true,
+		`put {key: "a" ignore_value: true}`:       true,
+		`delete_range {key: "a"}`:                 false,
+		`delete_range {key: "a" prev_kv: true}`:   true,
+		`delete_range {key: "a"}; put {key: "a"}`: false,
 	} {
 		t.Run(strings.Fields(op)[0], func(t *testing.T) {
-			run := func(quiet bool) (sum summary, reads int64, events int) {
+			run := func(quiet bool) (sum summary, reads int64, events bool) {
 				w := openWorld(t, true, neverSweep)
 				var count atomic.Int64
 				w.disk.Config.FS = errorfs.Wrap(w.disk.Config.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -37,17 +38,17 @@ func TestQuietMachineReadsOnlyTheValuesThatARequestNeeds(t *testing.T) {
 				w.checkpoint()
 				w.machine.Quiet = quiet
 				count.Store(0)
-				effects := w.transact(op)
+				effects := w.transact(strings.Split(op, "; ")...)
 				reads = count.Load()
-				return w.summarize(t, effects.Outcomes), reads, len(effects.Revisions)
+				return w.summarize(t, effects.Outcomes), reads, len(effects.Revisions) > 0 || effects.Omitted != nil
 			}
 			want, reads, events := run(false)
-			if reads == 0 || events != 1 {
-				t.Fatalf("%s: an ordinary machine has made %d reads and %d revisions of events", op, reads, events)
+			if reads == 0 || !events {
+				t.Fatalf("%s: an ordinary machine has made %d reads; events or a summary: %t", op, reads, events)
 			}
 			got, reads, events := run(true)
-			if (reads > 0) != needsValue || events != 0 {
-				t.Errorf("%s: a quiet machine has made %d reads and %d revisions of events", op, reads, events)
+			if (reads > 0) != needsValue || events {
+				t.Errorf("%s: a quiet machine has made %d reads; events or a summary: %t", op, reads, events)
 			}
 			compare(t, op, want, got)
 		})
