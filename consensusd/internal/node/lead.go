@@ -33,7 +33,6 @@ func (n *Node) updateLeadership() {
 	if leading && !n.leads() && n.deliveredTerm == n.term {
 		n.leadership.Store(&Leadership{Term: n.term, Ended: make(chan struct{})})
 		n.ledSince = n.deps.Clock.Now()
-		n.wakeAll()
 		n.deps.Metrics.IsLeader.Set(1)
 	}
 	n.updateView()
