@@ -64,8 +64,23 @@ func TestAnswersAreAStores(t *testing.T) {
 			r.RangeEnd = []byte(rapid.SampledFrom([]string{"", "", "\x00", "a\x00\x00", "c", "c0100", "f"}).Draw(t, "end"))
 			return r
 		}
+		var inFlight []response
 		t.Repeat(map[string]func(*rapid.T){
-			"":      func(t *rapid.T) { checkSegments(t, c) },
+			"": func(t *rapid.T) { checkSegments(t, c) },
+			"begin gets": func(t *rapid.T) {
+				r := get(key.Draw(t, "key"))
+				r.MinModRevision = rapid.SampledFrom([]int64{0, 0, m.revision()}).Draw(t, "filter")
+				for range 2 { // the second miss can add the key
+					inFlight = append(inFlight, m.respond(r))
+				}
+			},
+			"end gets": func(t *rapid.T) {
+				for _, read := range inFlight {
+					read.report(c)
+					m.hits(t, c, get(string(read.request.Key)))
+				}
+				inFlight = nil
+			},
 			"write": write,
 			"tell":  func(t *rapid.T) { m.apply(t, c, key.Draw(t, "key"), rapid.Bool().Draw(t, "delete")) },
 			"reset": func(t *rapid.T) {
@@ -253,6 +268,7 @@ func TestReadsBesideNews(t *testing.T) {
 	for range 4 {
 		readers.Go(func() {
 			for hit := false; !hit || c.Stats().Revision < m.revision(); runtime.Gosched() {
+				m.hits(t, c, get(fmt.Sprint(c.Stats().Revision%7)))
 				hit = m.hits(t, c, &etcdserverpb.RangeRequest{Key: []byte("0"), RangeEnd: []byte{0}})
 			}
 		})

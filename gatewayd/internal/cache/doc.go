@@ -18,6 +18,8 @@
 // load.go). The first miss causes no load, and a list in pages counts as one miss.
 //
 //   - A miss that has returned all key-values of its span has paid for the load, and shows the span's size (cost.go).
+//   - A linearizable get of an existing key needs no second read. The cache copies the key from the response if it can prove
+//     that this version is the one at its own position (take.go). Otherwise it loads the key.
 //   - Any other load tries one batched read, unless the loads so far have overdrawn their budgets. It measures a larger span
 //     first, as far as its budget lasts. If it fails, the misses must save a price for the next attempt.
 //   - A load reserves the room of a known size first. If the span does not fit, the load evicts nothing.
@@ -42,5 +44,6 @@
 // # Goroutines
 //
 // The change feed calls Accept and Reset one at a time, and Run loads. Any number of goroutines may read. One RWMutex
-// protects the contents. It is never held during I/O, and a read holds it for at most walkKeysMax keys.
+// protects the contents. It is never held during I/O, and a read holds it for at most walkKeysMax keys. The mutex
+// of the misses is acquired before it.
 package cache

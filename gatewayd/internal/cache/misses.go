@@ -48,7 +48,11 @@ func (c *Cache) missID(s kv.Span) uint64 { return maphash.String(c.misses.seed, 
 
 // Missed records that a store has served a range, which also proves that the caller may read it. It queues a load if the
 // span has been missed before, and the misses have paid for the load. After a full queue, the next miss tries again.
-func (c *Cache) Missed(r *etcdserverpb.RangeRequest, cost Cost) {
+func (c *Cache) Missed(r *etcdserverpb.RangeRequest, cost Cost) { c.missed(r, cost, nil) }
+
+// missed implements Missed. When a load is due and version is not nil, missed first tries to take that version. A taken
+// key, or one that does not fit, has cost no read, so the whole budget goes to the balance.
+func (c *Cache) missed(r *etcdserverpb.RangeRequest, cost Cost, version *found) {
 	s := kv.SpanOf(r.Key, r.RangeEnd)
 	if len(s.Lo)+len(s.Hi) > boundsBytesMax || !slices.ContainsFunc(c.eligible, s.Within) || !c.lacks(r) {
 		return
@@ -74,21 +78,38 @@ func (c *Cache) Missed(r *etcdserverpb.RangeRequest, cost Cost) {
 		l.budget = 0
 		l.priceMin = m.price
 	}
-	queue := c.otherLoads
-	if l.size > 0 && l.size <= smallLoadBytes {
-		queue = c.smallLoads
-	}
 	if missedBefore && m.price != loading && (l.priceMin == 0 || now/probeInterval > m.at/probeInterval) && cost.keys <= walkKeysMax {
-		select {
-		case queue <- l:
+		err := c.take(l, version)
+		switch {
+		case err == nil:
+			c.balance.Add(l.budget)
+			delete(c.misses.byID, id)
+			return
+		case errors.Is(err, errNoRoom):
+			c.balance.Add(l.budget)
+			m.saved -= l.budget
+		case c.enqueue(l):
 			m.saved -= l.budget
 			m.price = loading
-		default:
 		}
 	}
 	m.at = now
 	m.cost = cost
 	c.rememberLocked(id, m)
+}
+
+// enqueue adds a load to the queue for its size. It returns false if that queue is full.
+func (c *Cache) enqueue(l *load) bool {
+	queue := c.otherLoads
+	if l.size > 0 && l.size <= smallLoadBytes {
+		queue = c.smallLoads
+	}
+	select {
+	case queue <- l:
+		return true
+	default:
+		return false
+	}
 }
 
 // MissedTxn records that a store has served a transaction of ranges. The uncached ranges share the bytes of its body.

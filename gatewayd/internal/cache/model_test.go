@@ -223,7 +223,7 @@ func (m *model) hits(t failer, c *Cache, r *etcdserverpb.RangeRequest) bool {
 		t.Fatalf("%v: %v", r, err)
 	}
 	if a == nil {
-		m.serve(t, c, r)
+		m.serve(c, r)
 		return false
 	}
 	got := &etcdserverpb.RangeResponse{}
@@ -237,19 +237,37 @@ func (m *model) hits(t failer, c *Cache, r *etcdserverpb.RangeRequest) bool {
 }
 
 // serve serves a range that has missed the cache.
-func (m *model) serve(t failer, c *Cache, r *etcdserverpb.RangeRequest) {
+func (m *model) serve(c *Cache, r *etcdserverpb.RangeRequest) {
 	if r.Revision > m.revision() {
 		return
 	}
+	read := m.respond(r)
+	m.sent.Add(int64(len(read.result.Body)) + chunkBytes)
+	m.uncached.Add(int64(len(read.result.Body)) + chunkBytes)
+	read.report(c)
+}
+
+// response is a store's response that the cache has not seen yet.
+type response struct {
+	request *etcdserverpb.RangeRequest
+	floor   store.Floor
+	result  *storepb.ReadResult
+}
+
+// respond evaluates a range at the present revision.
+func (m *model) respond(r *etcdserverpb.RangeRequest) response {
 	body, _ := proto.Marshal(m.answer(r, m.revision()))
-	var cost Cost
-	_, err := cost.Add(&storepb.ScanChunk{Kvs: body})
-	if err != nil {
-		t.Fatalf("%v: %v", r, err)
+	read := response{request: r, result: &storepb.ReadResult{Revision: m.revision(), Body: body}}
+	if !r.Serializable {
+		read.floor = store.Floor{Epoch: 1, Index: logid.Index(m.revision()), Term: 1}
 	}
-	m.sent.Add(cost.bytes)
-	m.uncached.Add(cost.bytes)
-	c.Missed(r, cost)
+	return read
+}
+
+// report passes the response to the cache, and then overwrites it, as the next user of its buffer would.
+func (r response) report(c *Cache) {
+	c.MissedRead(r.request, r.floor, r.result)
+	clear(r.result.Body)
 }
 
 // apply writes a key, and gives the cache all batches.

@@ -77,7 +77,7 @@ func (s *Server) readRange(ctx context.Context, r *rangeRequest, claim *flow.Cla
 			return nil, rpc.ReadError(ctx, err)
 		}
 		if !result.Large {
-			s.chargeMiss(&r.Msg)(&storepb.ScanChunk{Kvs: result.Body, Last: true})
+			s.Cache.MissedRead(&r.Msg, floor, result.ReadResult)
 			return s.answerRange(result.Revision, uint64(result.Term), result.Body), nil
 		}
 	} else if !cached.Ranges[0].Large {
