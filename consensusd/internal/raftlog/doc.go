@@ -19,8 +19,10 @@
 // # Format
 //
 // The directory holds segment files named <sequence number in 16 hex digits>.seg, numbered without gaps.
-// Each segment is preallocated with fallocate and written sequentially. Writing zeros in advance does not
-// make syncs faster on ext4.
+// Each segment is preallocated with fallocate and written sequentially. The first sync of a preallocated block
+// is slower than later ones, because the file system must also record that the block is written. Writing zeros
+// in advance would avoid that cost, but would write the log twice. It would also hardly speed up small appends,
+// because most of them stay within a block that was synced before. Reusing old segments has the same limit.
 //
 // A segment is a sequence of records (see record.go). Records form batches, and the last record of a batch
 // is flagged. A batch is either recovered completely or not at all.
