@@ -83,7 +83,8 @@ func (n *Node) updateView() {
 	old := n.view.Load()
 	lineage, led := n.currentLineage()
 	awaited := n.snapshots.state
-	if old != nil && old.awaited == awaited.Index && old.led == led && old.lineage.SameLeaderships(lineage) {
+	_, stall := n.Shortages()
+	if old != nil && old.awaited == awaited.Index && old.led == led && old.lineage.SameLeaderships(lineage) && old.status.WriteStall == stall {
 		s := old.status
 		if s.Role == n.statusRole() && s.Term == n.term && s.Leader == n.knownLeader() && s.History == n.history() &&
 			s.Publisher == n.cluster.publisher && s.MembersIndex == n.state.Index && maps.Equal(s.Waits, n.waits) && s.Unconfirmed != n.confirmed {
@@ -93,7 +94,7 @@ func (n *Node) updateView() {
 	status := &consensuspb.Status{
 		Role: n.statusRole(), Term: n.term, Leader: n.knownLeader(),
 		Members: n.state.Members, MembersIndex: n.state.Index, Removed: n.state.Removed, History: n.history(),
-		Publisher: n.cluster.publisher, Waits: n.waits, Unconfirmed: !n.confirmed,
+		Publisher: n.cluster.publisher, Waits: n.waits, Unconfirmed: !n.confirmed, WriteStall: stall,
 	}
 	if awaited.Index > n.state.Index {
 		status.SnapshotMembers = awaited.Members

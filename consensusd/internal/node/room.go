@@ -117,4 +117,5 @@ func (n *Node) tickShortages() {
 		writes = "a Raft log is full, and the stores have not synced enough to truncate it"
 	}
 	n.shortages.Store([2]string{log, writes})
+	n.updateView()
 }

@@ -20,6 +20,10 @@ func (m *machine) expectShortages(wantLog, wantWrites string) {
 	if !matches(log, wantLog) || !matches(writes, wantWrites) {
 		m.world.t.Fatalf("member %d reports %q and %q, want %q and %q", m.id, log, writes, wantLog, wantWrites)
 	}
+	observed, _ := m.node.Observe()
+	if observed.WriteStall != writes {
+		m.world.t.Fatalf("the observers of member %d see the stall %q, want %q", m.id, observed.WriteStall, writes)
+	}
 }
 
 func TestNearlyFullDiskIsReported(t *testing.T) {
