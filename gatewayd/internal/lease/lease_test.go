@@ -54,6 +54,8 @@ type lessor struct {
 	broken error
 	// revision is that of TimeToLive.
 	revision int64
+	// stalled is sent with each result of a keep-alive.
+	stalled bool
 }
 
 func (l *lessor) KeepAlive(stream leasepb.Lessor_KeepAliveServer) error {
@@ -92,7 +94,7 @@ func (l *lessor) renew(ids []int64) (*leasepb.KeepAliveResults, error) {
 		return nil, cmp.Or(l.broken, errs.ErrNotPrimary)
 	}
 	l.batches = append(l.batches, ids)
-	res := &leasepb.KeepAliveResults{Revision: 20, RaftTerm: 4}
+	res := &leasepb.KeepAliveResults{Revision: 20, RaftTerm: 4, Stalled: l.stalled}
 	for _, id := range ids {
 		res.Ttls = append(res.Ttls, l.ttls[id])
 	}

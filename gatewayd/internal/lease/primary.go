@@ -79,14 +79,18 @@ func (r *Renewer) doubt(ctx context.Context, member uint64, leave context.Cancel
 	return func() { search.Stop(); cancel() }
 }
 
-// AwaitPrimary returns when the primary lessor has acknowledged an empty batch of keep-alives. It waits through a
-// failover, and fails immediately if no lessor accepts calls, or if the primary reports that it is stalled.
+// AwaitPrimary returns when the primary lessor has acknowledged a keep-alive for the ID 0, which no lease has. That
+// keep-alive shares the queue and the stream with those of the clients. AwaitPrimary waits through a failover, and fails
+// immediately if no lessor accepts calls, or if the primary reports that it is stalled.
 func (r *Renewer) AwaitPrimary(ctx context.Context) error {
-	results, err := atPrimary(ctx, r, 0, renewNothing)
-	if results.GetStalled() {
+	n, err := r.renewOne(ctx, 0, false)
+	if err != nil {
+		return err
+	}
+	if n.stalled {
 		return errNoLessor
 	}
-	return err
+	return n.err
 }
 
 func renewNothing(ctx context.Context, c leasepb.LessorClient) (*leasepb.KeepAliveResults, error) {

@@ -61,6 +61,7 @@ type renewal struct {
 	ttl      int64
 	revision int64
 	term     uint64
+	stalled  bool // the lessor cannot expire leases
 	err      error
 }
 
@@ -292,6 +293,7 @@ func (u *upstream) onResults(res *leasepb.KeepAliveResults) error {
 	}
 	for i, r := range u.inflight[0] {
 		r.ttl, r.revision, r.term = res.Ttls[i], res.Revision, res.RaftTerm
+		r.stalled = res.Stalled
 		r.end(nil)
 	}
 	u.inflight = slices.Delete(u.inflight, 0, 1)
