@@ -25,17 +25,18 @@ import (
 const (
 	diskSizes    = "test_disk_sizes_total"
 	fullStatuses = "test_full_statuses_total"
+	statuses     = "test_statuses_total"
 	readIndexes  = "quartet_consensusd_read_index_total"
 	storeReads   = "quartet_stored_reads_total"
 )
 
-// polledMember is a running member. It is also the connection between its daemons, and counts the costly statuses.
+// polledMember is a running member. It is also the connection between its daemons, and counts the statuses.
 type polledMember struct {
 	grpc.ClientConnInterface
-	t                       *testing.T
-	url                     string
-	registry                *prometheus.Registry
-	diskSizes, fullStatuses prometheus.Counter
+	t                                 *testing.T
+	url                               string
+	registry                          *prometheus.Registry
+	diskSizes, fullStatuses, statuses prometheus.Counter
 }
 
 func startPolledMember(t *testing.T) *polledMember {
@@ -44,6 +45,7 @@ func startPolledMember(t *testing.T) *polledMember {
 	p := &polledMember{ClientConnInterface: server.Conn(), t: t, registry: prometheus.NewRegistry()}
 	p.diskSizes = promauto.With(p.registry).NewCounter(prometheus.CounterOpts{Name: diskSizes})
 	p.fullStatuses = promauto.With(p.registry).NewCounter(prometheus.CounterOpts{Name: fullStatuses})
+	p.statuses = promauto.With(p.registry).NewCounter(prometheus.CounterOpts{Name: statuses})
 	c := DefaultConfig(t.TempDir())
 	c.Consensus.Name = "m1"
 	c.Consensus.Members = []consensusd.Member{{Name: "m1", PeerURLs: []string{"inproc://" + addr}, Consensus: addr, Store: addr, Lease: addr}}
@@ -76,10 +78,12 @@ func (p *polledMember) Invoke(ctx context.Context, method string, args, reply an
 	err := p.ClientConnInterface.Invoke(ctx, method, args, reply, opts...)
 	switch status := reply.(type) {
 	case *storepb.Status:
+		p.statuses.Inc()
 		if status.DiskBytes > 0 {
 			p.diskSizes.Inc()
 		}
 	case *consensuspb.Status:
+		p.statuses.Inc()
 		if len(status.Members) > 0 {
 			p.fullStatuses.Inc()
 		}
@@ -123,11 +127,11 @@ func TestPollsDoOnlyTheWorkThatTheyNeed(t *testing.T) {
 		path, body string
 		want       map[string]int
 	}{
-		{"/livez", "", map[string]int{storeReads: 1}},
-		{"/readyz", "", map[string]int{storeReads: 2, readIndexes: 2}},
-		{"/health", "", map[string]int{storeReads: 1, readIndexes: 2}},
-		{"/v3/cluster/member/list", "{}", nil},
-		{"/v3/maintenance/status", "{}", map[string]int{diskSizes: 1}},
+		{"/livez", "", map[string]int{statuses: 1, storeReads: 1}},
+		{"/readyz", "", map[string]int{statuses: 1, storeReads: 2, readIndexes: 1}},
+		{"/health", "", map[string]int{statuses: 1, storeReads: 1, readIndexes: 2}},
+		{"/v3/cluster/member/list", "{}", map[string]int{statuses: 1}},
+		{"/v3/maintenance/status", "{}", map[string]int{statuses: 2, diskSizes: 1}},
 		{"/v3/lease/timetolive", `{"ID":7}`, map[string]int{readIndexes: 1}},
 	} {
 		before := p.counters()
@@ -135,7 +139,7 @@ func TestPollsDoOnlyTheWorkThatTheyNeed(t *testing.T) {
 			p.request(c.path, c.body)
 		}
 		after := p.counters()
-		for _, name := range []string{diskSizes, fullStatuses, readIndexes, storeReads} {
+		for _, name := range []string{statuses, diskSizes, fullStatuses, readIndexes, storeReads} {
 			got := int(after[name]-before[name]) / polls
 			if got != c.want[name] {
 				t.Errorf("%s adds %d to %s, want %d", c.path, got, name, c.want[name])

@@ -16,7 +16,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/lib/diagnosis"
-	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // Checks implements httpapi.Checker for /health, /livez and /readyz. It needs no permission.
@@ -34,20 +33,20 @@ type Checks struct {
 	Overview   *overview.Server
 }
 
-// Read implements httpapi.Checker.
-func (h *Checks) Read(ctx context.Context, serializable bool) (at logid.ID, err error) {
+// Read implements httpapi.Checker. After an error, the result is zero.
+func (h *Checks) Read(ctx context.Context, serializable bool) (read rpc.Reached, err error) {
 	ctx, cancel := h.Edge.Limit(ctx)
 	defer cancel()
 	if !serializable {
-		at, _, err = h.Index.Wait(ctx)
+		read.At, _, err = h.Index.Wait(ctx)
 	}
 	if err == nil {
-		err = h.Edge.Reach(ctx, h.Reader, at)
+		read, err = h.Edge.Reach(ctx, h.Reader, read.At)
 	}
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return at, ctx.Err()
+		return read, ctx.Err()
 	}
-	return at, err
+	return read, err
 }
 
 // AwaitFirstVote waits while the configured member is a new voter that does not vote yet, and runs standBy during that time.
@@ -93,24 +92,27 @@ const repairCheckMax = 250 * time.Millisecond
 
 // MustKeepRunning implements httpapi.Checker.
 func (h *Checks) MustKeepRunning(ctx context.Context) bool {
+	keep, _ := h.mustKeepRunning(ctx) // a store that does not respond is not under repair
+	return keep
+}
+
+// RestartIsUseless implements httpapi.Checker. Heartbeats alone do not prove that a store serves the gateway, because a link
+// can fail in one direction.
+func (h *Checks) RestartIsUseless(ctx context.Context) bool {
+	keep, err := h.mustKeepRunning(ctx)
+	lacksStores := !h.InMember && (err != nil || h.Directory.Applied().IsZero())
+	return keep || lacksStores
+}
+
+// mustKeepRunning is MustKeepRunning, but also returns an error if it has asked the stores in vain.
+func (h *Checks) mustKeepRunning(ctx context.Context) (bool, error) {
 	if h.Edge.StaleTolerable() {
-		return true
+		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)
 	defer cancel()
 	status, err := members.StoreStatus(ctx, h.Directory, h.Edge.Identity().MemberID)
-	return err == nil && (status.Fenced != "" || status.Filling)
-}
-
-// LacksStores implements httpapi.Checker. Heartbeats alone prove nothing, because a link can fail in one direction.
-func (h *Checks) LacksStores(ctx context.Context) bool {
-	if h.InMember {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, repairCheckMax)
-	defer cancel()
-	_, err := members.StoreStatus(ctx, h.Directory, h.Edge.Identity().MemberID)
-	return err != nil || h.Directory.Applied().IsZero()
+	return err == nil && (status.Fenced != "" || status.Filling), err
 }
 
 // Cause implements httpapi.Checker. It omits the findings about ports, which fail no probe and name files.
@@ -126,42 +128,55 @@ func (h *Checks) Cause(ctx context.Context) string {
 // Unreachable implements httpapi.Checker.
 func (h *Checks) Unreachable() string { return h.Overview.Reach.Reasons() }
 
-// stallCheckMax limits the request of WriteStall. A gateway may reach the leader only through another member.
-const stallCheckMax = time.Second
-
 // WriteStall implements httpapi.Checker. It prefers the leader's report, which names the cause.
 func (h *Checks) WriteStall(ctx context.Context) string {
-	ctx, cancel := context.WithTimeout(ctx, stallCheckMax)
-	defer cancel()
-	var status *consensuspb.Status
-	leader, err := h.Directory.Consensus(h.Directory.View().Leader)
-	if err == nil {
-		status, _ = leader.GetStatus(ctx, &consensuspb.GetStatusRequest{Brief: true}) // a read reveals a failed leader
-	}
-	if status.GetWriteStall() == "" && h.Overview.Stalled() {
+	stall := h.leaderStatus(ctx).GetWriteStall()
+	if stall == "" && h.Overview.Stalled() {
 		return overview.NoOutcomes
 	}
-	return status.GetWriteStall()
+	return stall
 }
 
-// CaughtUp implements httpapi.Checker. A gateway that has chosen its member does not depend on that member.
-func (h *Checks) CaughtUp(ctx context.Context, at logid.ID) error {
+// stallCheckMax limits the request of leaderStatus. A gateway may reach the leader only through another member.
+const stallCheckMax = time.Second
+
+// leaderStatus returns a status with the leader's current write stall, or nil. The leader sends each change of the stall
+// to the Directory, so a request is needed only if that stream is broken, or if the leader runs release 0.9.0.
+func (h *Checks) leaderStatus(ctx context.Context) *consensuspb.Status {
+	view := h.Directory.View()
+	m, _ := view.Member(view.Leader)
+	if m.Reachable && m.Status.GetProtocol() != 0 {
+		return m.Status
+	}
+	leader, err := h.Directory.Consensus(view.Leader)
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, stallCheckMax)
+	defer cancel()
+	status, _ := leader.GetStatus(ctx, &consensuspb.GetStatusRequest{Brief: true}) // a read reveals a failed leader
+	return status
+}
+
+// CaughtUp implements httpapi.Checker. A gateway that has chosen its member does not depend on that member. The member's
+// store is asked for its position only if it has not served the read itself.
+func (h *Checks) CaughtUp(ctx context.Context, read rpc.Reached) error {
 	if h.Configured == "" {
 		return nil
 	}
 	id, err := h.configuredVoter()
-	if err != nil {
+	if err != nil || read.Member == id {
 		return err
 	}
 	ctx, cancel := h.Edge.Limit(ctx)
 	defer cancel()
-	if at.IsZero() {
-		at, _, err = h.Index.Wait(ctx)
+	if read.At.IsZero() {
+		read.At, _, err = h.Index.Wait(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	err = members.AwaitMemberAt(ctx, h.Directory, id, at)
+	err = members.AwaitMemberAt(ctx, h.Directory, id, read.At)
 	if err != nil {
 		return fmt.Errorf("the member's store has not caught up: %w", err)
 	}

@@ -15,11 +15,11 @@ import (
 // If the member is down, removed or stalled, the start can time out.
 func (h *Checks) AwaitReady(ctx context.Context, retry time.Duration) error {
 	for progress := ""; ; {
-		at, err := h.Read(ctx, false)
+		read, err := h.Read(ctx, false)
 		if err != nil {
 			err = fmt.Errorf("no linearizable read has succeeded yet: %w", err)
 		} else {
-			err = h.CaughtUp(ctx, at)
+			err = h.CaughtUp(ctx, read)
 			if err == nil {
 				return nil
 			}

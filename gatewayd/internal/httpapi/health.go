@@ -11,7 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
 // Checker answers what health checks ask, without anybody's permission.
@@ -24,8 +24,8 @@ type Checker interface {
 	// MustKeepRunning reports whether a restart would interrupt the repair of the nearest store, or lose the cache of a
 	// gateway that can serve without the cluster.
 	MustKeepRunning(context.Context) bool
-	// LacksStores reports whether the gateway runs in its own process, and no store serves it.
-	LacksStores(context.Context) bool
+	// RestartIsUseless reports whether MustKeepRunning is true, or the gateway runs in its own process and no store serves it.
+	RestartIsUseless(context.Context) bool
 	// Cause returns a suffix for an error that says why requests fail, or "".
 	Cause(context.Context) string
 	// Unreachable returns a suffix for an error that names the addresses which the gateway cannot reach, or "".
@@ -33,12 +33,13 @@ type Checker interface {
 	// WriteStall returns why writes do not complete, or "".
 	WriteStall(context.Context) string
 	// CaughtUp returns an error unless the cluster can rely on the member in place of another one. The member must
-	// not be a pending voter, and its store must reach the read index at. If at is zero, CaughtUp obtains a read index.
-	CaughtUp(ctx context.Context, at logid.ID) error
+	// not be a pending voter, and its store must reach the position of a linearizable read. If read is zero, CaughtUp
+	// obtains a read index.
+	CaughtUp(ctx context.Context, read rpc.Reached) error
 	// HasLessor reports whether a primary lessor responds within the time of a request.
 	HasLessor(context.Context) bool
-	// Read reads a key within the time of a request. It returns the read index, which is zero for a serializable read.
-	Read(ctx context.Context, serializable bool) (logid.ID, error)
+	// Read reads a key within the time of a request. The position is the read index, or zero for a serializable read.
+	Read(ctx context.Context, serializable bool) (rpc.Reached, error)
 	// Count is told of every check: kind is health, livez or readyz.
 	Count(kind, name string, ok bool)
 }
@@ -46,43 +47,58 @@ type Checker interface {
 // check is one of /livez and /readyz.
 type check struct {
 	name string
-	run  func(context.Context) error
+	run  func(*probe, context.Context) error
+}
+
+// probe is one request to /livez or /readyz.
+type probe struct {
+	Checker
+	read rpc.Reached // of the linearizable read; zero unless that check has passed
 }
 
 type checks struct{ Checker }
 
 func (c checks) handle(mux *http.ServeMux) {
 	mux.HandleFunc("/health", c.serveHealth)
-	c.handleKind(mux, "livez", check{"serializable_read", c.alive})
+	c.handleKind(mux, "livez", check{"serializable_read", (*probe).alive})
 	c.handleKind(mux, "readyz",
-		check{"data_corruption", c.corruption},
-		check{"serializable_read", func(ctx context.Context) error { return c.read(ctx, true) }},
-		check{"linearizable_read", func(ctx context.Context) error { return c.read(ctx, false) }},
-		check{"non_learner", func(context.Context) error {
-			if c.IsLearner() {
-				return errors.New("not supported for learner")
-			}
-			return nil
-		}},
-		check{"caught_up", func(ctx context.Context) error { return c.CaughtUp(ctx, logid.ID{}) }},
+		check{"data_corruption", (*probe).corruption},
+		check{"serializable_read", (*probe).serializableRead},
+		check{"linearizable_read", (*probe).linearizableRead},
+		check{"non_learner", (*probe).nonLearner},
+		check{"caught_up", (*probe).caughtUp},
 	)
 }
 
-func (c checks) read(ctx context.Context, serializable bool) error {
-	_, err := c.Read(ctx, serializable)
+func (p *probe) serializableRead(ctx context.Context) error {
+	_, err := p.Read(ctx, true)
 	return err
 }
 
-// alive passes if a store serves a read, or if a restart would not help.
-func (c checks) alive(ctx context.Context) error {
-	if c.MustKeepRunning(ctx) || c.LacksStores(ctx) {
-		return nil
-	}
-	return c.read(ctx, true)
+func (p *probe) linearizableRead(ctx context.Context) (err error) {
+	p.read, err = p.Read(ctx, false)
+	return err
 }
 
-func (c checks) corruption(ctx context.Context) error {
-	alarms, err := c.Alarms(ctx)
+func (p *probe) nonLearner(context.Context) error {
+	if p.IsLearner() {
+		return errors.New("not supported for learner")
+	}
+	return nil
+}
+
+func (p *probe) caughtUp(ctx context.Context) error { return p.CaughtUp(ctx, p.read) }
+
+// alive passes if a store serves a read, or if a restart would not help.
+func (p *probe) alive(ctx context.Context) error {
+	if p.RestartIsUseless(ctx) {
+		return nil
+	}
+	return p.serializableRead(ctx)
+}
+
+func (p *probe) corruption(ctx context.Context) error {
+	alarms, err := p.Alarms(ctx)
 	if err != nil {
 		return err
 	}
@@ -114,8 +130,9 @@ func (c checks) serveChecks(w http.ResponseWriter, r *http.Request, kind string,
 	}
 	var reasons strings.Builder
 	failed := false
+	p := &probe{Checker: c.Checker}
 	for _, one := range run {
-		err := one.run(r.Context())
+		err := one.run(p, r.Context())
 		c.Count(kind, one.name, err == nil)
 		if err != nil {
 			failed = true
@@ -184,7 +201,7 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	if !serializable { // the request travels with that for the read index, so the leader's process wakes once
 		go func() { lessorOK <- slices.Contains(excluded, "NOLESSOR") || c.HasLessor(ctx) }()
 	}
-	at, err := c.Read(ctx, serializable)
+	read, err := c.Read(ctx, serializable)
 	if err != nil {
 		return "RANGE ERROR:" + err.Error() + c.Cause(ctx) + c.Unreachable()
 	}
@@ -195,7 +212,7 @@ func (c checks) unhealthy(ctx context.Context, excluded []string, serializable b
 	if stall != "" && !slices.Contains(excluded, "NOWRITES") {
 		return "NOWRITES:" + stall
 	}
-	err = c.CaughtUp(ctx, at)
+	err = c.CaughtUp(ctx, read)
 	if err != nil {
 		return "NOT CAUGHT UP:" + err.Error() + c.Unreachable()
 	}

@@ -3,6 +3,7 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -12,7 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"github.com/quartet-kv/quartet/services/lib/logid"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
 // memberState is a Checker with fixed results.
@@ -23,10 +24,10 @@ type memberState struct {
 }
 
 func (s memberState) MustKeepRunning(context.Context) bool                      { return s.repairing }
-func (s memberState) CaughtUp(context.Context, logid.ID) error                  { return s.behind }
-func (s memberState) Read(context.Context, bool) (logid.ID, error)              { return logid.ID{}, s.read }
+func (s memberState) CaughtUp(context.Context, rpc.Reached) error               { return s.behind }
+func (s memberState) Read(context.Context, bool) (rpc.Reached, error)           { return rpc.Reached{}, s.read }
 func (memberState) Alarms(context.Context) ([]*etcdserverpb.AlarmMember, error) { return nil, nil }
-func (memberState) LacksStores(context.Context) bool                            { return false }
+func (s memberState) RestartIsUseless(context.Context) bool                     { return s.repairing }
 func (memberState) Unreachable() string                                         { return "" }
 func (memberState) Cause(context.Context) string                                { return "" }
 func (s memberState) WriteStall(context.Context) string                         { return s.stall }
@@ -83,10 +84,10 @@ type failover struct {
 	elected atomic.Bool
 }
 
-func (f *failover) Read(context.Context, bool) (logid.ID, error) {
+func (f *failover) Read(context.Context, bool) (rpc.Reached, error) {
 	synctest.Wait()
 	f.elected.Store(true)
-	return logid.ID{}, nil
+	return rpc.Reached{}, nil
 }
 
 func (f *failover) WriteStall(context.Context) string {
@@ -103,4 +104,33 @@ func TestHealthAsksTheLeaderThatHasServedItsRead(t *testing.T) {
 			t.Errorf("the reason is %q", reason)
 		}
 	})
+}
+
+// sharedRead is a member that has caught up only with the position of its linearizable read.
+type sharedRead struct{ memberState }
+
+func (sharedRead) Read(_ context.Context, serializable bool) (rpc.Reached, error) {
+	if serializable {
+		return rpc.Reached{Member: 2}, nil
+	}
+	return rpc.Reached{Member: 1}, nil
+}
+
+func (sharedRead) CaughtUp(_ context.Context, read rpc.Reached) error {
+	if read.Member != 1 {
+		return fmt.Errorf("read at member %d", read.Member)
+	}
+	return nil
+}
+
+func TestCaughtUpUsesOnlyTheLinearizableReadOfItsOwnRequest(t *testing.T) {
+	routes := NewMetrics(Deps{Health: sharedRead{}, Metrics: http.NotFoundHandler()})
+	for _, c := range [][2]string{{"/health", `"true"`}, {"/readyz?verbose", "[+]caught_up ok"}, {"/readyz/caught_up", "read at member 0"}} {
+		path, want := c[0], c[1]
+		w := httptest.NewRecorder()
+		routes.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		if !strings.Contains(w.Body.String(), want) {
+			t.Errorf("%s returns %s, want %s", path, w.Body, want)
+		}
+	}
 }

@@ -239,7 +239,7 @@ func (s *Server) LeaseLeases(ctx context.Context, _ *etcdserverpb.LeaseLeasesReq
 func (s *Server) currentInternal(ctx context.Context) ([]int64, error) {
 	at, _, err := s.Index.Wait(ctx)
 	if err == nil {
-		err = s.Edge.Reach(ctx, s.Reader, at)
+		_, err = s.Edge.Reach(ctx, s.Reader, at)
 	}
 	if err != nil {
 		return nil, err

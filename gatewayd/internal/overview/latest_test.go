@@ -10,12 +10,12 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
 // loneStore is a cluster with one member, of which only the store runs.
@@ -49,7 +49,7 @@ func TestFrozenMemberDoesNotDelayStaleSummary(t *testing.T) {
 		s, request := &Server{Directory: store, Reach: new(cluster.Reach)}, &gatewaypb.GetRequest{AllowStale: true}
 		s.Reports = func(context.Context, bool) (fleet.Reports, error) { return fleet.Reports{}, errDown }
 		s.Stalled = func() bool { return false }
-		s.Read = func(context.Context, bool) (logid.ID, error) { return logid.ID{}, errDown }
+		s.Read = func(context.Context, bool) (rpc.Reached, error) { return rpc.Reached{}, errDown }
 		s.AwaitLessor = func(context.Context) error { return errDown }
 		first, _ := s.Get(t.Context(), request)
 		store.frozen = true

@@ -19,6 +19,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/fleet"
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/gatewayd/internal/load"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/proto/leasepb"
@@ -60,7 +61,7 @@ type Server struct {
 	// AwaitLessor is the AwaitPrimary method of lease.Renewer.
 	AwaitLessor func(context.Context) error
 	// Read is the Read method of health.Checks.
-	Read func(ctx context.Context, serializable bool) (logid.ID, error)
+	Read func(ctx context.Context, serializable bool) (rpc.Reached, error)
 	// Stalled is the Stalled method of the gateway's session.
 	Stalled func() bool
 	// Name and Reach are those of the local gateway.
@@ -92,7 +93,7 @@ type answers struct {
 	ejected bool
 }
 
-// collect queries all daemons, and meanwhile tries a linearizable read and an empty keep-alive. It judges the results that
+// collect queries all daemons, and meanwhile tries a linearizable read and a keep-alive. It judges the results that
 // arrive within askMax. It writes nothing to the cluster.
 func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, askMax)

@@ -29,13 +29,20 @@ func (e *Edge) Current(ctx context.Context, r Reader) (*etcdserverpb.ResponseHea
 	return e.Header(result.Revision, uint64(result.Term)), nil
 }
 
-// Reach returns when a store has answered from a position of the log.
-func (e *Edge) Reach(ctx context.Context, r Reader, at logid.ID) error {
+// Reached records that the store of a member has served a read at a position of the log, or at a later one.
+type Reached struct {
+	At     logid.ID
+	Member uint64
+}
+
+// Reach waits until any store serves a read at a position of the log.
+func (e *Edge) Reach(ctx context.Context, r Reader, at logid.ID) (Reached, error) {
 	result, err := e.touch(ctx, r, store.FloorAt(at, 0))
-	if err == nil {
-		e.Floor.Raise(result.Revision, uint64(result.Term))
+	if err != nil {
+		return Reached{}, err
 	}
-	return err
+	e.Floor.Raise(result.Revision, uint64(result.Term))
+	return Reached{At: at, Member: result.Member}, nil
 }
 
 // touch asks the cheapest question there is: whether one key exists.
