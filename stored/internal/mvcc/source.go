@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -239,8 +240,10 @@ func (s *Snapshot) readValue(it *keyspace.Item) bool {
 // that hold the lock, and all new readers wait for that write.
 const chunkKeys = 32
 
-// Ascend implements Source.
+// Ascend implements Source. If the caller wants all items, and a whole chunk of keys has changed since the Snapshot's
+// revision, more changed keys probably follow, and ascendChanged reads them.
 func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) bool) error {
+	wantsAll := want <= 0
 	if want <= 0 || want > chunkKeys {
 		want = chunkKeys
 	}
@@ -248,10 +251,18 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 	for {
 		chunk, revision, more, known := s.state.Keyspace.Chunk(lo, hi, s.revision, want, items[:0])
 		if !known {
-			return s.storedAscend(lo, hi, each)
+			return s.storedAscend(s.state.Rows.Existing, lo, hi, each)
 		}
 		if s.revision == 0 {
 			s.revision = revision
+		}
+		if wantsAll && more && !slices.ContainsFunc(chunk, func(it keyspace.Item) bool { return it.Mod <= s.revision }) {
+			rest, err := s.ascendChanged(lo, hi, each)
+			if err != nil || rest == nil {
+				return err
+			}
+			lo = rest
+			continue
 		}
 		if !s.walk(len(chunk)) {
 			return s.Err()
@@ -275,6 +286,29 @@ func (s *Snapshot) Ascend(lo, hi []byte, want int, each func(*keyspace.Item) boo
 		lo = after(chunk[len(chunk)-1].Key)
 		items, want = chunk, chunkKeys
 	}
+}
+
+// ascendChanged walks changed keys in the row store, which reads their values in batches. It looks up one key of each chunk
+// in the keyspace, and stops if that key is unchanged, because the keyspace serves such keys at less cost. rest is where
+// the walk must continue, or nil if the walk has ended.
+func (s *Snapshot) ascendChanged(lo, hi []byte, each func(*keyspace.Item) bool) (rest []byte, err error) {
+	n := 0
+	err = s.storedAscend(s.state.Rows.Batched, lo, hi, func(it *keyspace.Item) bool {
+		key := it.Key
+		if !each(it) {
+			return false
+		}
+		n++
+		if n%chunkKeys != 0 {
+			return true
+		}
+		newest, _, _ := s.state.Keyspace.Get(key) // an unknown key does not exist
+		if newest.Exists() && newest.Mod <= s.revision {
+			rest = after(key)
+		}
+		return rest == nil
+	})
+	return rest, err
 }
 
 // Count implements Source.
@@ -355,12 +389,12 @@ func (s *Snapshot) storedGet(get getter, key []byte) (keyspace.Item, error) {
 	return StoredGet(get, key, s.stamp)
 }
 
-// storedAscend is Ascend for a range that the keyspace lacks.
-func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) error {
+// storedAscend is Ascend without the keyspace.
+func (s *Snapshot) storedAscend(walk walker, lo, hi []byte, each func(*keyspace.Item) bool) error {
 	if err := s.locate(); err != nil {
 		return err
 	}
-	err := StoredAscend(s.state.Rows, lo, hi, s.stamp, func(it *keyspace.Item) bool {
+	err := ascendRows(walk, lo, hi, s.stamp, func(it *keyspace.Item) bool {
 		return s.walk(1) && s.keep(it) && each(trim(it, s.noValues || s.sorting))
 	})
 	return cmp.Or(err, s.Err())
@@ -368,6 +402,9 @@ func (s *Snapshot) storedAscend(lo, hi []byte, each func(*keyspace.Item) bool) e
 
 // getter is Get or GetReplaced of the row store.
 type getter = func(key []byte, at engine.Stamp) ([]byte, engine.Stamp, error)
+
+// walker is Existing or Batched of the row store.
+type walker = func(engine.IterOptions) engine.Iterator
 
 // StoredGet returns a key as the row store holds it at a stamp.
 func StoredGet(get getter, key []byte, at engine.Stamp) (keyspace.Item, error) {
@@ -397,7 +434,11 @@ func upperRow(hi []byte) []byte {
 
 // StoredAscend walks the keys of [lo, hi) that exist at a stamp.
 func StoredAscend(rows *rowstore.Store, lo, hi []byte, at engine.Stamp, each func(*keyspace.Item) bool) error {
-	it := rows.Existing(engine.IterOptions{Lower: row.Key(lo), Upper: upperRow(hi), At: at})
+	return ascendRows(rows.Existing, lo, hi, at, each)
+}
+
+func ascendRows(walk walker, lo, hi []byte, at engine.Stamp, each func(*keyspace.Item) bool) error {
+	it := walk(engine.IterOptions{Lower: row.Key(lo), Upper: upperRow(hi), At: at})
 	defer it.Close()
 	for it.Next() {
 		r := it.Row()

@@ -13,7 +13,7 @@
 //  2. A response belongs to one revision (see package mvcc), and no purge has removed any of its rows.
 //  3. The response to a small read does not exceed SmallBytesMax. If it would, or if the read visits
 //     too many keys, the result says so and the caller repeats the read with Scan. Scan holds one
-//     chunk at a time of a range in key order.
+//     chunk at a time of a range in key order, and one batch of rows if it reads ahead (see mvcc.Snapshot.Ascend).
 //  4. At most half of the cores run scans, and a scan releases its slot while it sends a chunk. In
 //     addition, at most wholeMax large reads hold their whole result at a time (whole.go), and one long small read
 //     runs for each core. A read that the process has no memory for fails with errs.ErrAnswerTooLarge.

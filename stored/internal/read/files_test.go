@@ -13,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
+	"github.com/quartet-kv/quartet/services/lib/keyspace"
 	"github.com/quartet-kv/quartet/services/store/storetest"
 	"github.com/quartet-kv/quartet/stored/internal/apply/applytest"
 	"github.com/quartet-kv/quartet/stored/internal/rowstore/rowstoretest"
@@ -20,9 +21,8 @@ import (
 
 const largeKeys = 40
 
-// withLargeValues returns a store whose lease 1 has more data than the events of a delete may hold, and a counter of
-// its file reads.
-func withLargeValues(t *testing.T) (*applytest.Store, *atomic.Int64) {
+// countingReads returns an empty store, and a counter of its file reads.
+func countingReads(t *testing.T) (*applytest.Store, *atomic.Int64) {
 	reads := &atomic.Int64{}
 	disk := rowstoretest.Memory(t).WithDefaultSizes()
 	disk.Config.FS = errorfs.Wrap(disk.Config.FS, errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -33,6 +33,13 @@ func withLargeValues(t *testing.T) (*applytest.Store, *atomic.Int64) {
 	}))
 	s := applytest.Load(t, disk.Open(t))
 	s.Keyspace.Filled(0)
+	return s, reads
+}
+
+// withLargeValues returns a store whose lease 1 has more data than the events of a delete may hold, and a counter of
+// its file reads.
+func withLargeValues(t *testing.T) (*applytest.Store, *atomic.Int64) {
+	s, reads := countingReads(t)
 	s.Apply(storetest.Command(logpb.Command_LEASE_GRANT, &etcdserverpb.LeaseGrantRequest{ID: 1, TTL: 60}))
 	value := []byte(strings.Repeat("v", SmallBytesMax+1))
 	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(largeKeys) {
@@ -88,5 +95,68 @@ func TestLargeValueOutlivesTheNextRead(t *testing.T) {
 	must(t, err)
 	if string(first.Value) != strings.Repeat("v", SmallBytesMax+1) {
 		t.Error("the second read has changed the first value")
+	}
+}
+
+func TestHashAndListOfChangedKeysShareFileReads(t *testing.T) {
+	const keys = 8000 // several of the largest batches
+	s, reads := countingReads(t)
+	key := func(i int) string { return fmt.Sprintf("k%05d", i) }
+	value := func(i int) string { return strings.Repeat(key(i), 40) }
+	for _, i := range rand.New(rand.NewPCG(1, 1)).Perm(keys) {
+		s.Apply(storetest.Put(key(i), value(i)))
+	}
+	past := s.View().Revision
+	for i := range keys - 100 {
+		s.Apply(storetest.Put(key(i), "new"), storetest.Put(key(i)+"-created", "new"))
+	}
+	s.Apply(storetest.Delete(key(100), key(200)))
+	must(t, s.Checkpoint())
+
+	reads.Store(0)
+	n := 0
+	must(t, s.At(past).Ascend([]byte("k"), nil, 0, func(it *keyspace.Item) bool {
+		if string(it.Key) != key(n) || string(it.Value) != value(n) {
+			t.Fatalf("item %d has the key %q and the value %.20q", n, it.Key, it.Value)
+		}
+		n++
+		return true
+	}))
+	got := reads.Swap(0)
+	if n != keys || got > keys/4 {
+		t.Errorf("the list has %d keys after %d file reads", n, got)
+	}
+
+	_, err := NewServer(s.State, 1<<30, nil, Metrics{}).Hash(t.Context(), &storepb.HashRequest{Revision: past})
+	must(t, err)
+	got = reads.Load()
+	if got > keys/4 {
+		t.Errorf("the hash of %d keys took %d file reads", keys, got)
+	}
+}
+
+func TestListOfKeysReadsFewValuesOfUnchangedKeys(t *testing.T) {
+	const keys, changedKeys = 1000, 100
+	s, reads := countingReads(t)
+	key := func(i int) string { return fmt.Sprintf("k%05d", i) }
+	for i := range keys {
+		s.Apply(storetest.Put(key(i), rowstoretest.Noise(10_000))) // so long that each value needs a file read
+	}
+	past := s.View().Revision
+	for i := range changedKeys {
+		s.Apply(storetest.Put(key(i), "new"))
+	}
+	must(t, s.Checkpoint())
+	reads.Store(0)
+	n := 0
+	must(t, s.At(past).For(&etcdserverpb.RangeRequest{KeysOnly: true}).Ascend([]byte("k"), nil, 0, func(it *keyspace.Item) bool {
+		if string(it.Key) != key(n) || it.Version != 1 {
+			t.Fatalf("item %d is version %d of the key %q", n, it.Version, it.Key)
+		}
+		n++
+		return true
+	}))
+	if n != keys || reads.Load() > 3*changedKeys {
+		t.Errorf("the list has %d keys after %d file reads", n, reads.Load())
 	}
 }

@@ -284,6 +284,8 @@ func (s *Server) Hash(ctx context.Context, req *storepb.HashRequest) (*storepb.H
 	return answer, nil
 }
 
+// hash computes a checksum of a response's fields and of the keys that exist at a stamp. It omits tombstones, because each
+// store purges them at its own pace.
 func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engine.Stamp) (uint32, error) {
 	hash := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	var head [24]byte
@@ -291,7 +293,7 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 	binary.LittleEndian.PutUint64(head[8:], uint64(of.CompactRevision))
 	binary.LittleEndian.PutUint64(head[16:], of.Chain)
 	hash.Write(head[:])
-	it := s.state.Rows.Iterate(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
+	it := s.state.Rows.Batched(engine.IterOptions{Lower: []byte{row.PrefixKey}, Upper: []byte{row.PrefixKey + 1}, At: stamp})
 	defer it.Close()
 	for more := true; more && ctx.Err() == nil && s.admit(ctx) == nil; s.leave() {
 		for bytes := 0; bytes < ChunkBytesDefault; { // then other scans have their turn
@@ -300,10 +302,8 @@ func (s *Server) hash(ctx context.Context, of *storepb.HashResponse, stamp engin
 			}
 			r := it.Row()
 			bytes += len(r.Key) + len(r.Value)
-			if len(r.Value) > 0 { // whether a tombstone is still there depends on purging
-				hash.Write(r.Key)
-				hash.Write(r.Value)
-			}
+			hash.Write(r.Key)
+			hash.Write(r.Value)
 		}
 	}
 	if err := errors.Join(it.Err(), ctx.Err()); err != nil {

@@ -88,16 +88,22 @@ type iterator struct {
 func (i *iterator) Next() bool {
 	c := &i.entries
 	for e := c.next(); e != nil; e = c.next() {
-		i.row = engine.Row{Key: e.key, Stamp: e.stamp}
-		if (e.size == 0 || c.opts.KeysOnly) && len(e.key) <= int(c.store.head) {
-			return true
-		}
-		var found bool
-		if found, c.err = i.read(e); found {
+		if i.load(e) {
 			return true
 		}
 	}
 	return false
+}
+
+// load makes an entry the current row. It returns false after an error, or if the entry has become obsolete.
+func (i *iterator) load(e *entry) (found bool) {
+	c := &i.entries
+	i.row = engine.Row{Key: e.key, Stamp: e.stamp}
+	if (e.size == 0 || c.opts.KeysOnly) && len(e.key) <= int(c.store.head) {
+		return true
+	}
+	found, c.err = i.read(e)
+	return found
 }
 
 // read completes the row from the record of a verified entry. It returns false without an error if

@@ -315,6 +315,13 @@ func (f *fixture) checkRange(lower, upper []byte, at engine.Stamp) error {
 	if err != nil {
 		return err
 	}
+	got, err = collect(f.store.Batched(engine.IterOptions{Lower: lower, Upper: upper, At: at}), func(engine.Row) bool { return true })
+	if len(got) > len(want) || !slices.EqualFunc(got, want[:len(got)], sameRow) || err == nil && len(got) != len(want) {
+		f.t.Fatalf("batches of [%.20q, %.20q) at %d: %v\n got %s\nwant %s", lower, upper, at, err, describe(got), describe(want))
+	}
+	if err != nil {
+		return err
+	}
 	keys := 0
 	if err := f.store.Keys(lower, upper, at, func([]byte) bool { keys++; return true }); err != nil {
 		return err
