@@ -35,6 +35,8 @@ type reporter struct {
 
 	// unusedSince is the time of Clock at which the store was last used, or last failed to go on standby.
 	unusedSince time.Duration
+	// nearIn is the term in which a read index has arrived within roundTripMax, or 0.
+	nearIn logid.Term
 	// needed is nil unless the store is on standby.
 	needed <-chan struct{}
 }
@@ -84,15 +86,29 @@ func (r *reporter) maybeBeginStandby(ctx context.Context) {
 	if now-r.unusedSince < unusedMin {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, roundTripMax)
-	defer cancel()
-	if _, err := r.AskReadIndex(ctx); err != nil {
+	if !r.nearLeader(ctx) {
 		r.unusedSince = now
 		return
 	}
 	r.needed = r.State.Standby.Begin()
 	r.Metrics.Standby.Set(1)
 	r.Log.Debug("the store is on standby")
+}
+
+// nearLeader reports whether a read index arrives within roundTripMax. One success counts for the whole term, because a busy
+// machine can also delay a read index.
+func (r *reporter) nearLeader(ctx context.Context) bool {
+	term := r.State.View().Term
+	if r.nearIn == term {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, roundTripMax)
+	defer cancel()
+	if _, err := r.AskReadIndex(ctx); err != nil {
+		return false
+	}
+	r.nearIn = term
+	return true
 }
 
 // catchUp ends the standby once the store has the delayed entries. The report releases those at the local consensusd,
@@ -105,9 +121,12 @@ func (r *reporter) catchUp(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpMax)
 	defer cancel()
-	if index, err := r.AskReadIndex(ctx); err == nil {
-		_ = r.waitApplied(ctx, index) // a store that is behind serves what it has, as without a standby
+	index, err := r.AskReadIndex(ctx)
+	if err != nil {
+		r.nearIn = 0
+		return
 	}
+	_ = r.waitApplied(ctx, index) // a store that is behind serves what it has, as without a standby
 }
 
 func (r *reporter) endStandby() {
