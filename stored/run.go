@@ -90,7 +90,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
-	s.handovers = &handover.Board{Moving: s.delayPurge, Received: s.awaitGateway, Registered: s.registeredGateways}
+	s.handovers = &handover.Board{Moving: s.delayPurge, UnknownFeed: s.buildEvents, Registered: s.registeredGateways}
 	s.setHealth = func(bool) {}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory
@@ -207,6 +207,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	ks.Expect(start.Keys)
 	in := &instance{log: deps.Log, rows: rows, state: mvcc.New(ks, rows, start), scrubber: &s.scrubber, start: start, checkDirectory: s.checkDirectory}
 	in.state.MemoryLimit = cfg.MemoryLimit
+	in.state.Retention.OldestFeed = s.handovers.OldestFeed
 	machine, err := apply.Load(in.state, start)
 	if err != nil {
 		return nil, err
@@ -217,6 +218,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		ClusterId: start.ClusterID, History: start.History.ID, At: start.At().Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
+	ring.Want() // no gateway has reported its change feed yet
 	in.leases = leasefeed.NewFeed(in.state)
 	in.reads = read.NewServer(in.state, cmp.Or(cfg.MemoryBudget, defaultMemoryBudget), deps.Log, read.Metrics{
 		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/memory"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // lossyBus is a bus that loses all batches while it is down.
@@ -108,6 +109,7 @@ func (o *overwrites) receiveAll(t *testing.T) {
 }
 
 func TestWatcherOutlivesThePublisherAndACompaction(t *testing.T) {
+	const reportPeriod = 2 * time.Second
 	const follow, report = storepb.Store_Follow_FullMethodName, storepb.Handover_Report_FullMethodName
 	for name, row := range map[string]struct {
 		valueBytes int
@@ -115,7 +117,7 @@ func TestWatcherOutlivesThePublisherAndACompaction(t *testing.T) {
 		late       time.Duration
 	}{
 		"a gateway that reports its lag": {10, follow, 30 * time.Second},
-		"a gateway that reports nothing": {10, follow + "|" + report, 3 * time.Second},
+		"a gateway that reports nothing": {10, follow + "|" + report, 30 * time.Second},
 		"more than any ring holds":       {1 << 20, follow, 10 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -124,11 +126,14 @@ func TestWatcherOutlivesThePublisherAndACompaction(t *testing.T) {
 				c.writeUntilStandby(t, o.writer)
 				c.bus.down.Store(true)
 				c.calls.block(row.blocked, errBlocked)
-				time.Sleep(2 * time.Second) // simulated; the earlier reports expire first
 				o.writeAndCompact(t, 40)
-				time.Sleep(row.late)
-				c.members[0].stop() // the only store that has built the events
+				time.Sleep(row.late) // simulated
+				c.members[0].stop()  // the only store that has built the events
 				c.bus.down.Store(false)
+				// The feed passes the gap, and the gateway reports that, before its watcher can read the history.
+				time.Sleep(clock.UntilNext(reportPeriod) + reportPeriod - time.Second)
+				c.calls.block(storepb.Store_History_FullMethodName, errBlocked)
+				time.Sleep(1500 * time.Millisecond)
 				c.calls.unblock()
 				o.receiveAll(t)
 				o.writeAndCompact(t, 2)
@@ -153,7 +158,7 @@ func TestLateGatewayIsServedFromTheRingOfThePublisher(t *testing.T) {
 					c.members[0].stop()
 				}
 				o.writeAndCompact(t, 5)
-				time.Sleep(20 * time.Second) // simulated; all stores have purged the revisions
+				time.Sleep(70 * time.Second) // simulated; all stores have purged the revisions
 				c.calls.unblock()
 				o.receiveAll(t)
 			})
@@ -182,5 +187,59 @@ func TestGatewaysFollowTheirOwnStoresWhileTheBusIsDown(t *testing.T) {
 		}
 		c.bus.down.Store(false)
 		c.writeUntilStandby(t, o.writer)
+	})
+}
+
+func TestFollowersPurgeOnceTheGatewaysHaveTheEvents(t *testing.T) {
+	withBus(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, pinnedTo("m0"))
+		stopped := c.gateway(t, pinnedTo("m1"))
+		silent := c.gateway(t, pinnedTo("m2"))
+		conn := g.conn(t)
+		c.writeUntilStandby(t, conn)
+		purgeTakes := func(pause time.Duration) time.Duration {
+			revision := put(t, conn, "k", "")
+			time.Sleep(pause) // simulated
+			began := time.Now()
+			_, err := etcdserverpb.NewKVClient(conn).Compact(testContext(t), &etcdserverpb.CompactionRequest{Revision: revision})
+			check(t, err)
+			_, err = storepb.NewStoreClient(c.members[1].conn).WaitCompacted(testContext(t), &storepb.WaitCompactedRequest{CompactRevision: revision})
+			check(t, err)
+			return time.Since(began)
+		}
+		stopped.stop()
+		if took := purgeTakes(3 * time.Second); took > time.Second {
+			t.Errorf("the purge of revisions that all running gateways have reported took %v", took)
+		}
+		silent.calls.block(storepb.Handover_Report_FullMethodName, errBlocked)
+		if took := purgeTakes(time.Minute); took > time.Second {
+			t.Errorf("a gateway that has been silent for a minute has delayed a purge by %v", took)
+		}
+	})
+}
+
+// A gateway of release 0.9.0 reports no revision.
+func TestStoresBuildEventsForAGatewayThatReportsNoRevision(t *testing.T) {
+	withBus(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, pinnedTo("m0"))
+		conn := g.conn(t)
+		c.writeUntilStandby(t, conn)
+		store := storepb.NewStoreClient(c.members[1].conn)
+		var before *storepb.Status
+		for range 5 {
+			_, err := storepb.NewHandoverClient(c.members[1].conn).Report(testContext(t), &storepb.GatewayState{Name: "old"})
+			check(t, err)
+			if before == nil {
+				before, err = store.GetStatus(testContext(t), &storepb.GetStatusRequest{})
+				check(t, err)
+			}
+			put(t, conn, "k", "")
+			time.Sleep(2 * time.Second) // simulated
+			put(t, conn, "k", "")
+		}
+		feed, err := store.Follow(testContext(t), &storepb.FollowRequest{After: before.Applied})
+		check(t, err)
+		_, err = feed.Recv()
+		check(t, err)
 	})
 }

@@ -31,7 +31,7 @@ type Machine struct {
 	// Observe, if set, receives the time that each command took to apply. It must not affect the state.
 	Observe func(kind logpb.Command_Kind, success bool, took time.Duration)
 	// Quiet makes Apply build no events, and read only the previous values that a request needs. It affects neither the
-	// state nor the outcomes, and may change between two calls of Apply.
+	// state nor the outcomes, and may change between two calls of Apply. A summary in Effects.Omitted is then incomplete.
 	Quiet bool
 
 	state *mvcc.State

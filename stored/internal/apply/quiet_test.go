@@ -40,15 +40,15 @@ func TestQuietMachineReadsOnlyTheValuesThatARequestNeeds(t *testing.T) {
 				count.Store(0)
 				effects := w.transact(strings.Split(op, "; ")...)
 				reads = count.Load()
-				return w.summarize(t, effects.Outcomes), reads, len(effects.Revisions) > 0 || effects.Omitted != nil
+				return w.summarize(t, effects.Outcomes), reads, len(effects.Revisions) > 0
 			}
-			want, reads, events := run(false)
-			if reads == 0 || !events {
-				t.Fatalf("%s: an ordinary machine has made %d reads; events or a summary: %t", op, reads, events)
+			want, reads, _ := run(false)
+			if reads == 0 {
+				t.Fatalf("%s: an ordinary machine has read no value", op)
 			}
 			got, reads, events := run(true)
 			if (reads > 0) != needsValue || events {
-				t.Errorf("%s: a quiet machine has made %d reads; events or a summary: %t", op, reads, events)
+				t.Errorf("%s: a quiet machine has made %d reads; it has built events: %t", op, reads, events)
 			}
 			compare(t, op, want, got)
 		})

@@ -199,11 +199,10 @@ func lastChanges(changes []change) []change {
 	return changes
 }
 
-// omitEvents replaces the events of this call of Apply by a summary of their keys. toRow adds the later keys. A quiet
-// machine needs no summary.
+// omitEvents replaces the events of this call of Apply by a summary of their keys. toRow adds the later keys.
 func (m *Machine) omitEvents() {
 	e := m.effects
-	if e.Omitted != nil || m.Quiet {
+	if e.Omitted != nil {
 		return
 	}
 	e.Omitted = bus.NewSummarizer()

@@ -5,6 +5,7 @@ package handover
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ import (
 const (
 	// stateTTL is how long a silent gateway is remembered. Clients may still be connected to a gateway that has frozen.
 	stateTTL = 10 * time.Minute
+	// feedTTL is how long the change feed of a silent gateway counts for OldestFeed.
+	feedTTL = time.Minute
 	// statesMax limits the gateways. The oldest state gives way to a new one.
 	statesMax = 1024
 )
@@ -29,8 +32,8 @@ type Board struct {
 
 	// Moving is called with the revision after which moving watchers need their events, unless it is nil.
 	Moving func(through int64)
-	// Received is called with the revision of a running gateway's change feed, unless it is nil.
-	Received func(through int64)
+	// UnknownFeed is called for each report of a running gateway that names no revision of its change feed, unless it is nil.
+	UnknownFeed func()
 	// Registered returns the registered gateways, and false while the store does not serve.
 	Registered func() ([]*logpb.Gateway, bool)
 	// Loads keeps the loads of the reports.
@@ -46,8 +49,7 @@ type report struct {
 	received time.Time
 }
 
-// Report replaces the state of one gateway, adds its load, and passes the revision of its change feed to Received.
-// It returns the digest of the registrations.
+// Report replaces the state of one gateway, adds its load, and returns the digest of the registrations.
 func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb.ReportStateResponse, error) {
 	state = proto.CloneOf(state) // a caller in this process shares the message
 	if state.Load != nil {
@@ -56,8 +58,8 @@ func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb
 		state.Load = nil
 	}
 	b.keep(state)
-	if b.Received != nil && state.FeedRevision != 0 {
-		b.Received(state.FeedRevision)
+	if b.UnknownFeed != nil && state.FeedRevision == 0 && !state.Stopped {
+		b.UnknownFeed()
 	}
 	registered, serves := b.Registered()
 	if !serves {
@@ -81,6 +83,20 @@ func (b *Board) keep(state *storepb.GatewayState) {
 		oldest := slices.MinFunc(slices.Collect(maps.Values(b.reports)), func(x, y report) int { return x.received.Compare(y.received) })
 		delete(b.reports, oldest.state.Name)
 	}
+}
+
+// OldestFeed returns the lowest revision that a gateway has reported for its change feed, or math.MaxInt64 if there is none.
+// A silent gateway counts for feedTTL, because it may only be paused or cut off.
+func (b *Board) OldestFeed() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	oldest := int64(math.MaxInt64)
+	for _, r := range b.reports {
+		if r.state.FeedRevision != 0 && time.Since(r.received) < feedTTL {
+			oldest = min(oldest, r.state.FeedRevision)
+		}
+	}
+	return oldest
 }
 
 // States returns the states that have not expired, each with its age, and the loads on request.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quartet-kv/quartet/services/lib/clock"
@@ -15,9 +16,6 @@ const (
 	retentionIdle = 2 * time.Second
 	// handoverIdle is the time that a client has to log in and to resume its watchers at another gateway.
 	handoverIdle = 5 * time.Second
-	// quietIdle is the time that a gateway has to report that its change feed is late, or to ask for the events that a quiet
-	// store has not built. Gateways report every two seconds.
-	quietIdle = 5 * time.Second
 	// retentionMax limits the delay of one purge, because a read can depend on a slow client.
 	retentionMax  = time.Minute
 	retentionPoll = 100 * time.Millisecond
@@ -28,9 +26,14 @@ const (
 // compaction must not take them away. Events after the compact revision do not delay its purge. The zero value delays
 // nothing. It is safe for concurrent use.
 type Retention struct {
+	// OldestFeed returns the revision that the change feeds of all gateways have reached. It must be set before the
+	// first call of Unpublished.
+	OldestFeed func() int64
+	// unpublished is the argument of the last call of Unpublished.
+	unpublished atomic.Int64
+
 	mu       sync.Mutex
-	through  int64   // the argument of the last call of Begin or BeginQuiet
-	quiet    int64   // the argument of the last call of BeginQuiet
+	through  int64   // the argument of the last call of Begin
 	reads    []int64 // the first revision of each read in flight
 	expected []expectedRead
 }
@@ -56,25 +59,10 @@ func (r *Retention) Begin(through int64) {
 	r.through = through
 }
 
-// BeginQuiet is Begin for revisions whose events the store has not built. If the publisher fails before the gateways
-// have received these events, only the history has them.
-func (r *Retention) BeginQuiet(through int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.expectLocked(r.through+1, quietIdle)
-	r.through = through
-	r.quiet = through
-}
-
-// Received records that a gateway's change feed has reached a revision. It delays a purge only if the gateway lacks events
-// that the store has not built.
-func (r *Retention) Received(through int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if through < r.quiet {
-		r.expectLocked(through+1, quietIdle)
-	}
-}
+// Unpublished records that another store has published the events up to a revision, and that this store may keep none of
+// them. If the publisher fails, only the history has these events. A purge therefore waits until all gateways have
+// received them.
+func (r *Retention) Unpublished(through int64) { r.unpublished.Store(through) }
 
 // Hold records a read of the history from a revision on, until release is called. Another read may follow it.
 func (r *Retention) Hold(from int64) (release func()) {
@@ -114,9 +102,12 @@ func (r *Retention) Wait(ctx context.Context, compact int64) error {
 	return nil
 }
 
-// held reports whether a read, in flight or expected, begins at or before a compact revision. The events of that revision
-// count, because the purge removes their previous values.
+// held reports whether a gateway lacks unpublished events up to a compact revision, or a read that is in flight or expected
+// begins at or before it. The events of that revision count, because the purge removes their previous values.
 func (r *Retention) held(compact int64) bool {
+	if needed := min(compact, r.unpublished.Load()); needed > 0 && r.OldestFeed() < needed {
+		return true
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return (len(r.reads) > 0 && slices.Min(r.reads) <= compact) || r.expectsLocked(compact, time.Now())

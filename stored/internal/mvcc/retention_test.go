@@ -23,29 +23,34 @@ func TestRetentionDelaysOnlyThePurgeOfNeededRevisions(t *testing.T) {
 		time.AfterFunc(read, r.Hold(compact))
 		r.Hold(compact)()
 	}
-	reportOnce := func(begin func(*Retention, int64), received int64) func(*Retention) {
+	feedCatchesUp := func(unpublished, received int64) func(*Retention) {
 		return func(r *Retention) {
-			begin(r, compact+1)
-			time.AfterFunc(time.Second, func() { r.Received(received) })
+			began := time.Now()
+			r.OldestFeed = func() int64 {
+				if time.Since(began) < read {
+					return received
+				}
+				return compact
+			}
+			r.Unpublished(unpublished)
 		}
 	}
 	for name, c := range map[string]struct {
 		use  func(*Retention)
 		want time.Duration
 	}{
-		"unused":                       {func(*Retention) {}, 0},
-		"no reader":                    {func(r *Retention) { r.Begin(compact + 1) }, retentionIdle},
-		"a reader":                     {func(r *Retention) { time.AfterFunc(read, r.Hold(compact)) }, read + retentionIdle},
-		"two readers":                  {twoReaders, read + retentionIdle},
-		"a stuck reader":               {func(r *Retention) { r.Hold(compact) }, retentionMax},
-		"a later reader":               {func(r *Retention) { r.Hold(compact + 1) }, 0},
-		"later omissions":              {omitLater, retentionIdle},
-		"a hand-over":                  {func(r *Retention) { r.Handover(compact - 1) }, handoverIdle},
-		"a quiet store":                {func(r *Retention) { r.BeginQuiet(compact) }, quietIdle},
-		"a late gateway":               {reportOnce((*Retention).BeginQuiet, compact-1), time.Second + quietIdle},
-		"a current gateway":            {reportOnce((*Retention).BeginQuiet, compact), quietIdle},
-		"a late gateway beside a ring": {reportOnce((*Retention).Begin, compact-1), retentionIdle},
-		"a later hand-over":            {func(r *Retention) { r.Handover(compact) }, 0},
+		"unused":            {func(*Retention) {}, 0},
+		"no reader":         {func(r *Retention) { r.Begin(compact + 1) }, retentionIdle},
+		"a reader":          {func(r *Retention) { time.AfterFunc(read, r.Hold(compact)) }, read + retentionIdle},
+		"two readers":       {twoReaders, read + retentionIdle},
+		"a stuck reader":    {func(r *Retention) { r.Hold(compact) }, retentionMax},
+		"a later reader":    {func(r *Retention) { r.Hold(compact + 1) }, 0},
+		"later omissions":   {omitLater, retentionIdle},
+		"a hand-over":       {func(r *Retention) { r.Handover(compact - 1) }, handoverIdle},
+		"a late gateway":    {feedCatchesUp(compact+5, compact-1), read},
+		"a current gateway": {feedCatchesUp(compact+5, compact), 0},
+		"a gateway that lacks only published events": {feedCatchesUp(compact-1, compact-1), 0},
+		"a later hand-over":                          {func(r *Retention) { r.Handover(compact) }, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var r Retention

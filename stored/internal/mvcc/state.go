@@ -122,9 +122,8 @@ func (s *State) Wait(ctx context.Context, at logid.ID, revision int64) (*View, e
 	}
 }
 
-// Reached reports whether Wait would return the present view at once. It counts as a read, and ends a standby.
+// Reached reports whether Wait would return the present view at once.
 func (s *State) Reached(at logid.ID, revision int64) bool {
-	s.Standby.Use()
 	return (!at.IsZero() || !s.Standby.Active()) && s.View().reached(at, revision)
 }
 

@@ -21,8 +21,8 @@
 // # Quiet stores and the standby
 //
 // With a bus, only the publisher's events reach the gateways. Every other store is quiet (quiet.go): it builds no
-// events, unless a gateway follows it or the term has just changed. It delays the purge of these revisions instead
-// (mvcc.Retention), so that its history can replace the events if the publisher fails.
+// events, unless a gateway wants them or the term has just changed. Instead it purges no revision that a gateway has not
+// received (mvcc.Retention), so that its history can replace the events if the publisher fails.
 //
 // A quiet store that nobody uses goes on standby (report.go). It reports that to the local consensusd, and then receives
 // its entries late and in batches. A read, a status request or a stream of outcomes ends the standby (mvcc.Standby). A

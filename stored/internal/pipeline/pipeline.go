@@ -267,7 +267,7 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	defer p.publishing.Unlock()
 	unconfirmed := p.State.View().Unconfirmed
 	view.Unconfirmed = unconfirmed && r.Unconfirmed
-	p.retain(effects, view.Revision) // before the view, which may start a purge
+	p.retain(effects, view.Revision, r.Publish) // before the view, which may start a purge
 	p.State.Publish(*view)
 	p.publishedAuth = p.State.Auth()
 	if unconfirmed && !view.Unconfirmed {
@@ -287,20 +287,18 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	p.Leases.Add(effects, view)
 }
 
-// retain delays the purge of events that gateways may have to read from the history. These are the events that a quiet
-// store has not built, those that a batch omits, and those that have filled half of the ring, in one batch or in several.
+// retain delays the purge of events that gateways may have to read from the history. These are the events that another
+// store publishes, those that a batch omits, and those that have filled half of the ring, in one batch or in several.
 // Later batches can push the last kind out of the ring at any time.
-func (p *Pipeline) retain(effects *apply.Effects, revision int64) {
-	p.unretainedBytes += effects.Bytes
-	switch {
-	case p.Machine.Quiet && effects.RevisionCount > 0:
-		p.State.Retention.BeginQuiet(revision)
-	case effects.Omitted != nil || p.unretainedBytes > p.Ring.BytesMax()/2:
-		p.State.Retention.Begin(revision)
-	default:
-		return
+func (p *Pipeline) retain(effects *apply.Effects, revision int64, publishes bool) {
+	if p.HasBus && !publishes && effects.RevisionCount > 0 {
+		p.State.Retention.Unpublished(revision)
 	}
-	p.unretainedBytes = 0
+	p.unretainedBytes += effects.Bytes
+	if effects.Omitted != nil || p.unretainedBytes > p.Ring.BytesMax()/2 {
+		p.State.Retention.Begin(revision)
+		p.unretainedBytes = 0
+	}
 }
 
 // WaitPublished returns when the outcome hub, the change feed and the lease feed contain every entry that was

@@ -22,8 +22,8 @@ const (
 var (
 	// unusedMin is how long nobody must have used the store.
 	unusedMin = time.Second
-	// roundTripMax is how long a read index may take. The first reader after a standby waits for one, so a member that is
-	// far from the leader never goes on standby.
+	// roundTripMax is the time within which one read index of the term must have arrived. The first reader after a standby
+	// waits for a read index, so a member that is far from the leader stays awake.
 	roundTripMax = 5 * time.Millisecond
 )
 

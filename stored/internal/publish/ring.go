@@ -23,7 +23,7 @@ type Ring struct {
 		entries     []ringEntry // the oldest first
 		bytes       int
 		followers   map[*atomic.Uint64]struct{} // the index that each has received
-		joined      bool                        // a follower has joined since the last call of Wanted
+		wanted      bool                        // see Wanted
 		end         *buspb.Batch                // the state after the last batch, as a heartbeat
 		added       chan struct{}               // closed and replaced when a batch is added
 		publish     bool
@@ -89,12 +89,20 @@ func (r *Ring) Skip(b *buspb.Batch) {
 	r.mu.added = make(chan struct{})
 }
 
-// Wanted reports whether the ring has had a follower since the previous call, even one that was refused as behind.
+// Want makes the next call of Wanted return true.
+func (r *Ring) Want() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.wanted = true
+}
+
+// Wanted reports whether the ring has had a call of Want or a follower since the previous call. A follower counts even if
+// it was refused as behind.
 func (r *Ring) Wanted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	wanted := r.mu.joined || len(r.mu.followers) > 0
-	r.mu.joined = false
+	wanted := r.mu.wanted || len(r.mu.followers) > 0
+	r.mu.wanted = false
 	return wanted
 }
 
@@ -105,7 +113,7 @@ func (r *Ring) join(index logid.Index) (received *atomic.Uint64, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.followers[received] = struct{}{}
-	r.mu.joined = true
+	r.mu.wanted = true
 	return received, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

@@ -18,6 +18,7 @@ var errOtherLog = errors.New("the store's log is not known to contain the caller
 
 // ChangedKeys summarizes the keys that have changed after a position, up to a revision that the store has applied.
 // It fails if the store cannot prove that it has applied the position, if the history is purged, or after changedKeysTimeMax.
+// It delays the purge of these revisions, because the caller's feed then passes them before its watchers read them.
 func (s *Server) ChangedKeys(ctx context.Context, since bus.Position, through int64) (*buspb.KeySummary, error) {
 	view := s.state.View()
 	if view.Log.Epoch != since.At.Epoch || view.Lineage.Compare(logid.LineageAt(since.At)) != logid.Later || since.Revision > through {
@@ -27,6 +28,7 @@ func (s *Server) ChangedKeys(ctx context.Context, since bus.Position, through in
 	if from > through {
 		return keys.Summary(), nil
 	}
+	defer s.state.Retention.Hold(from)()
 	ctx, cancel := context.WithTimeout(ctx, changedKeysTimeMax)
 	defer cancel()
 	err := s.state.Intact(from)

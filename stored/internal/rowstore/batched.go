@@ -19,9 +19,7 @@ const (
 // addresses, so that neighboring records share one read of a file. The iterator holds up to batchBytesMax and one more row.
 func (s *Store) Batched(opts engine.IterOptions) engine.Iterator {
 	return s.head.Iterate(func(opts engine.IterOptions) engine.Iterator {
-		b := &batched{iterator: iterator{entries: s.newCursor(opts)}, limit: batchBytesMin}
-		b.entries.existingOnly = true
-		return b
+		return &batched{iterator: iterator{entries: s.existingCursor(opts)}, limit: batchBytesMin}
 	}, opts)
 }
 

@@ -33,8 +33,15 @@ func (s *Store) walk(opts engine.IterOptions) engine.Iterator {
 // over blocks of deleted keys without reading them.
 func (s *Store) Existing(opts engine.IterOptions) engine.Iterator {
 	return s.head.Iterate(func(opts engine.IterOptions) engine.Iterator {
-		return &iterator{entries: cursor{store: s, opts: opts, from: before(opts.Lower, opts.At), existingOnly: true}}
+		return &iterator{entries: s.existingCursor(opts)}
 	}, opts)
+}
+
+// existingCursor returns a cursor that skips tombstones.
+func (s *Store) existingCursor(opts engine.IterOptions) cursor {
+	c := s.newCursor(opts)
+	c.existingOnly = true
+	return c
 }
 
 // Keys calls each with the keys of [lower, upper) that exist at a stamp, until it returns false. It
