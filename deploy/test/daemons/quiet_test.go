@@ -208,8 +208,10 @@ func TestFollowersPurgeOnceTheGatewaysHaveTheEvents(t *testing.T) {
 			return time.Since(began)
 		}
 		stopped.stop()
-		if took := purgeTakes(3 * time.Second); took > time.Second {
-			t.Errorf("the purge of revisions that all running gateways have reported took %v", took)
+		for range 3 {
+			if took := purgeTakes(0); took > 50*time.Millisecond {
+				t.Errorf("the purge of revisions that all running gateways have received took %v", took)
+			}
 		}
 		silent.calls.block(storepb.Handover_Report_FullMethodName, errBlocked)
 		if took := purgeTakes(time.Minute); took > time.Second {

@@ -19,6 +19,8 @@ const (
 	// retentionMax limits the delay of one purge, because a read can depend on a slow client.
 	retentionMax  = time.Minute
 	retentionPoll = 100 * time.Millisecond
+	// reportPoll is short, because the gateways' reports usually arrive right after the compaction.
+	reportPoll = 5 * time.Millisecond
 )
 
 // Retention delays a purge while gateways read events that the change feed has not delivered, or that watchers have missed
@@ -94,20 +96,29 @@ func (r *Retention) expectsLocked(revision int64, at time.Time) bool {
 
 // Wait returns when a purge up to a compact revision may begin. It fails only if ctx ends.
 func (r *Retention) Wait(ctx context.Context, compact int64) error {
-	for began := time.Now(); r.held(compact) && time.Since(began) < retentionMax; {
-		if err := clock.Sleep(ctx, retentionPoll); err != nil {
+	for began := time.Now(); time.Since(began) < retentionMax; {
+		pause := retentionPoll
+		if r.gatewayLacks(compact) {
+			pause = reportPoll
+		} else if !r.held(compact) {
+			return nil
+		}
+		if err := clock.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// held reports whether a gateway lacks unpublished events up to a compact revision, or a read that is in flight or expected
-// begins at or before it. The events of that revision count, because the purge removes their previous values.
+// gatewayLacks reports whether a gateway has not received the unpublished events up to a compact revision.
+func (r *Retention) gatewayLacks(compact int64) bool {
+	needed := min(compact, r.unpublished.Load())
+	return needed > 0 && r.OldestFeed() < needed
+}
+
+// held reports whether a read, in flight or expected, begins at or before a compact revision. The events of that revision
+// count, because the purge removes their previous values.
 func (r *Retention) held(compact int64) bool {
-	if needed := min(compact, r.unpublished.Load()); needed > 0 && r.OldestFeed() < needed {
-		return true
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return (len(r.reads) > 0 && slices.Min(r.reads) <= compact) || r.expectsLocked(compact, time.Now())
