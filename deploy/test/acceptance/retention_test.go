@@ -113,7 +113,7 @@ func TestWatchersOutliveThePublisherUnderOverload(t *testing.T) {
 		writeFor(5 * time.Second) // longer than the other stores build events after an election
 		leader, _, err := tg.Leader(ctx)
 		noError(t, err)
-		publisher := fmt.Sprint("stored-", leader+1)
+		publisher := fmt.Sprint("stored-", leader)
 		noError(t, tg.Pause(publisher)) // the other stores run ahead of it
 		writeFor(time.Second)
 		noError(t, tg.Kill(ctx, publisher))
