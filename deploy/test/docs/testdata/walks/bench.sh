@@ -19,6 +19,8 @@ benchmarks() { "$BENCHMARKS" "$@" --help >/dev/null; }
 {{benchmarks: benchmarks backup}}
 {{benchmarks: benchmarks counts}}
 {{performance: --scenarios capacity}}
+{{performance: --targets compose,etcd37-docker}}
+{{performance: --scenarios limited-put}}
 {{performance: --scenarios uncached-pages}}
 {{benchmarks: --scenarios distance}}
 {{benchmarks: --scenarios serial}}
