@@ -14,7 +14,7 @@ const (
 	// reportEvery is the shortest time between two reports of progress.
 	reportEvery = 100 * time.Millisecond
 	// catchUpMax limits the wait of readers at the end of a standby. It exceeds the delays of the leader and of the local
-	// consensusd together, and matters only if one of them has failed.
+	// consensusd together, and matters only if one of them has failed or the machine is overloaded.
 	catchUpMax = 50 * time.Millisecond
 )
 
