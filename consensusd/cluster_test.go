@@ -470,16 +470,13 @@ func (s gatedStream) SendMsg(m any) error {
 	return nil
 }
 
-// has tells whether the payload was delivered.
+// has reports whether the store has received a payload. It compares bytes, because the race detector checks all of a
+// converted string, which takes long in a large log.
 func (s *store) has(payload string) bool {
+	want := []byte(payload)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for i := len(s.entries) - 1; i >= 0; i-- {
-		if string(s.entries[i].Payload) == payload {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.entries, func(e *consensuspb.Entry) bool { return slices.Equal(e.Payload, want) })
 }
 
 // testWriter logs into the test, and into nothing once it is over.
