@@ -90,7 +90,7 @@ func New(cfg Config, deps Deps) (*Stored, error) {
 	}
 	cfg.Engine = chosen
 	s := &Stored{config: cfg, log: deps.Log, dir: cfg.dir(deps.Log), snapshotTurns: make(chan struct{}, snapshotsRunningMax)}
-	s.handovers = &handover.Board{Moving: s.delayPurge, UnknownFeed: s.buildEvents, Registered: s.registeredGateways}
+	s.handovers = &handover.Board{Moving: s.delayPurge, Registered: s.registeredGateways}
 	s.setHealth = func(bool) {}
 	s.dir.Memory, s.dir.WrapIndex, s.dir.FreeSpace = deps.memory, deps.wrapIndex, deps.freeSpace
 	s.dir.FS, s.dir.Guard = deps.FS, s.checkDirectory
@@ -218,13 +218,13 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 		ClusterId: start.ClusterID, History: start.History.ID, At: start.At().Proto(), PrevIndex: uint64(start.Log.Index), PrevRevision: start.Revision,
 		Revision: start.Revision, CompactRevision: start.Compact, AuthRevision: in.state.Auth().Version, RaftTerm: uint64(start.Term),
 	})
-	ring.Want() // no gateway has reported its change feed yet
 	in.leases = leasefeed.NewFeed(in.state)
 	in.reads = read.NewServer(in.state, cmp.Or(cfg.MemoryBudget, defaultMemoryBudget), deps.Log, read.Metrics{
 		Reads: m.reads, Scans: m.scans, Histories: m.histories, Ranges: m.ranges, Txns: m.txns, Waiting: m.readsWaiting,
 	})
 	in.publish = &publish.Publisher{
-		Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed, ChangedKeys: in.reads.ChangedKeys,
+		Ring: ring, Bus: deps.Bus, Clock: deps.Clock, Log: deps.Log, Batches: m.published, Failed: m.publishFailed,
+		ChangedKeys: in.reads.ChangedKeys, Events: in.reads.Events,
 	}
 	in.pipeline = pipeline.New(pipeline.Config{
 		Consensus: cfg.MemberConsensus, Store: cfg.name(),
@@ -252,12 +252,22 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	in.pins = transfer.NewPins(deps.Clock)
 	in.sender = transfer.NewSender(in.state, in.pins, in.pipeline.WaitSynced, s.receiver.Local, cmp.Or(cfg.ExportBytesPerSecond, defaultExportRate), m.exported, deps.Log)
 	in.compact = compact.New(compact.Deps{
-		State: in.state, Sync: in.pipeline.WaitSynced, Begin: in.pins.Begin, Log: deps.Log, Versions: m.purgedVersions, Metrics: m.compactions,
+		State: in.state, Sync: in.pipeline.WaitSynced, KeepEvents: in.keepEvents, Begin: in.pins.Begin,
+		Log: deps.Log, Versions: m.purgedVersions, Metrics: m.compactions,
 		Free: s.freeBytes, AmpleBytes: quota.AmpleBytes(s.reserveBytes()), Clock: deps.Clock,
 	})
 	in.quota = s.monitor(in)
 	in.hashcheck = s.comparer(in)
 	return in, nil
+}
+
+// keepEvents completes the ring before a purge. A history that cannot be read must not prevent the purge, which may free a
+// full disk. The gateways then find these events missing, and ask another store.
+func (in *instance) keepEvents(ctx context.Context, compact int64) {
+	in.pipeline.WaitPublished()
+	if err := in.publish.Complete(ctx, 0, compact); err != nil && ctx.Err() == nil {
+		in.log.Warn("reading the recent events before a purge failed; this store cannot resend them", "revision", compact, "err", err)
+	}
 }
 
 // Run follows the log until ctx ends, and returns nil; or until the store cannot

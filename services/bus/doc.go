@@ -8,7 +8,7 @@
 //
 //   - Every batch contains the log position at which it ends, and the position and revision before it.
 //   - An idle publisher sends its position every HeartbeatEvery, which reveals a lost final batch.
-//   - The publisher can resend recent batches from memory (Store.Follow). Without a broker, every store can.
+//   - Every store can resend recent batches from memory (Store.Follow).
 //
 // # Stages
 //

@@ -71,8 +71,7 @@
 // stream carries a heartbeat every 100 ms. For the zero position, the store sends a heartbeat with its
 // current position, or a summary of the keys that have changed after the position Since. The call fails with
 // ErrFollowBehind if the next batch is no longer in memory. A batch that is too large to keep comes as a summary
-// of its keys if the caller accepts summaries, and otherwise fails the call in the same way. With a bus, a store that does
-// not publish keeps batches only from a call of Follow until a few seconds after the end of the last one.
+// of its keys if the caller accepts summaries, and otherwise fails the call in the same way.
 //
 // Leases streams all leases as of one position, and then every change in order. The position advances with
 // each applied batch, even if no lease has changed. The call fails with ErrFollowBehind if the caller does

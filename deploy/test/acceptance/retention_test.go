@@ -110,7 +110,7 @@ func TestWatchersOutliveThePublisherUnderOverload(t *testing.T) {
 				noError(t, err)
 			}
 		}
-		writeFor(5 * time.Second) // longer than the other stores build events after an election
+		writeFor(2 * time.Second)
 		leader, _, err := tg.Leader(ctx)
 		noError(t, err)
 		publisher := fmt.Sprint("stored-", leader)

@@ -80,16 +80,16 @@ func watchOverwrites(t *testing.T, writer, watcher *gateway, valueBytes int) *ov
 
 func (o *overwrites) value(n int) string { return fmt.Sprint(n, o.padding) }
 
-// writeAndCompact writes some values, and compacts all but the last.
-func (o *overwrites) writeAndCompact(t *testing.T, values int) {
+// writeAndCompact writes some values, and compacts all but the last. It returns the compact revision.
+func (o *overwrites) writeAndCompact(t *testing.T, values int) (revision int64) {
 	t.Helper()
-	var revision int64
 	for range values {
 		o.written++
 		revision = put(t, o.writer, "k", o.value(o.written))
 	}
 	_, err := etcdserverpb.NewKVClient(o.writer).Compact(testContext(t), &etcdserverpb.CompactionRequest{Revision: revision})
 	check(t, err)
+	return revision
 }
 
 func (o *overwrites) receiveAll(t *testing.T) {
@@ -108,62 +108,61 @@ func (o *overwrites) receiveAll(t *testing.T) {
 	}
 }
 
-func TestWatcherOutlivesThePublisherAndACompaction(t *testing.T) {
-	const reportPeriod = 2 * time.Second
-	const follow, report = storepb.Store_Follow_FullMethodName, storepb.Handover_Report_FullMethodName
-	for name, row := range map[string]struct {
-		valueBytes int
-		blocked    string
-		late       time.Duration
-	}{
-		"a gateway that reports its lag": {10, follow, 30 * time.Second},
-		"a gateway that reports nothing": {10, follow + "|" + report, 30 * time.Second},
-		"more than any ring holds":       {1 << 20, follow, 10 * time.Second},
+// awaitPurge returns when the stores of some members have purged a compaction, and how long that took.
+func awaitPurge(t *testing.T, revision int64, members ...*member) time.Duration {
+	t.Helper()
+	began := time.Now()
+	for _, m := range members {
+		_, err := storepb.NewStoreClient(m.conn).WaitCompacted(testContext(t), &storepb.WaitCompactedRequest{CompactRevision: revision})
+		check(t, err)
+	}
+	return time.Since(began)
+}
+
+func TestQuietStoreResendsEventsThatItHasPurged(t *testing.T) {
+	for name, row := range map[string]struct{ size, leader int }{
+		"the publisher dies":            {3, 0},
+		"the publisher dies among five": {5, 0},
+		"its successor dies":            {3, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBus(t, 3, func(t *testing.T, c *testCluster) {
-				o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1")), row.valueBytes)
+			withBus(t, row.size, func(t *testing.T, c *testCluster) {
+				watcher := c.gateway(t, pinnedTo("m1"))
+				o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), watcher, 10)
 				c.writeUntilStandby(t, o.writer)
 				c.bus.down.Store(true)
-				c.calls.block(row.blocked, errBlocked)
-				o.writeAndCompact(t, 40)
-				time.Sleep(row.late) // simulated
-				c.members[0].stop()  // the only store that has built the events
-				c.bus.down.Store(false)
-				// The feed passes the gap, and the gateway reports that, before its watcher can read the history.
-				time.Sleep(clock.UntilNext(reportPeriod) + reportPeriod - time.Second)
-				c.calls.block(storepb.Store_History_FullMethodName, errBlocked)
-				time.Sleep(1500 * time.Millisecond)
+				c.calls.block(storepb.Store_Follow_FullMethodName+"|"+storepb.Handover_Report_FullMethodName, errBlocked)
+				o.writeAndCompact(t, 300) // more batches than a store completes at once
+				c.moveLeader(t, row.leader)
+				if took := awaitPurge(t, o.writeAndCompact(t, 5), c.members...); took > time.Second {
+					t.Errorf("a silent gateway has delayed the purge by %v", took)
+				}
+				c.members[row.leader].stop()
 				c.calls.unblock()
-				o.receiveAll(t)
-				o.writeAndCompact(t, 2)
 				o.receiveAll(t)
 			})
 		})
 	}
 }
 
-func TestLateGatewayIsServedFromTheRingOfThePublisher(t *testing.T) {
-	for name, leader := range map[string]int{"the same publisher": 0, "a new publisher": 2} {
-		t.Run(name, func(t *testing.T) {
-			withBus(t, 3, func(t *testing.T, c *testCluster) {
-				watcher := c.gateway(t, pinnedTo("m1"))
-				o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), watcher, 10)
-				c.writeUntilStandby(t, o.writer)
-				time.Sleep(time.Second) // simulated; the gateway has received everything
-				c.bus.down.Store(true)
-				c.calls.block(storepb.Store_Follow_FullMethodName+"|"+storepb.Handover_Report_FullMethodName, errBlocked)
-				c.moveLeader(t, leader)
-				if leader != 0 {
-					c.members[0].stop()
-				}
-				o.writeAndCompact(t, 5)
-				time.Sleep(70 * time.Second) // simulated; all stores have purged the revisions
-				c.calls.unblock()
-				o.receiveAll(t)
-			})
-		})
-	}
+func TestPurgeWaitsForALateGatewayWhoseEventsExceedTheRing(t *testing.T) {
+	const reportPeriod = 2 * time.Second
+	withBus(t, 3, func(t *testing.T, c *testCluster) {
+		o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1")), 1<<20)
+		c.writeUntilStandby(t, o.writer)
+		c.bus.down.Store(true)
+		c.calls.block(storepb.Store_Follow_FullMethodName, errBlocked)
+		o.writeAndCompact(t, 40)
+		time.Sleep(30 * time.Second) // how late the gateway is, in simulated time
+		c.members[0].stop()
+		c.bus.down.Store(false)
+		// The feed passes the gap, and the gateway reports that, before its watcher can read the history.
+		time.Sleep(clock.UntilNext(reportPeriod) + reportPeriod - time.Second)
+		c.calls.block(storepb.Store_History_FullMethodName, errBlocked)
+		time.Sleep(1500 * time.Millisecond)
+		c.calls.unblock()
+		o.receiveAll(t)
+	})
 }
 
 func TestGatewaysFollowTheirOwnStoresWhileTheBusIsDown(t *testing.T) {
@@ -190,58 +189,17 @@ func TestGatewaysFollowTheirOwnStoresWhileTheBusIsDown(t *testing.T) {
 	})
 }
 
-func TestFollowersPurgeOnceTheGatewaysHaveTheEvents(t *testing.T) {
+func TestSilentGatewayDelaysThePurgeOfLargeEventsBriefly(t *testing.T) {
 	withBus(t, 3, func(t *testing.T, c *testCluster) {
-		g := c.gateway(t, pinnedTo("m0"))
-		stopped := c.gateway(t, pinnedTo("m1"))
 		silent := c.gateway(t, pinnedTo("m2"))
-		conn := g.conn(t)
-		c.writeUntilStandby(t, conn)
-		purgeTakes := func(pause time.Duration) time.Duration {
-			revision := put(t, conn, "k", "")
-			time.Sleep(pause) // simulated
-			began := time.Now()
-			_, err := etcdserverpb.NewKVClient(conn).Compact(testContext(t), &etcdserverpb.CompactionRequest{Revision: revision})
-			check(t, err)
-			_, err = storepb.NewStoreClient(c.members[1].conn).WaitCompacted(testContext(t), &storepb.WaitCompactedRequest{CompactRevision: revision})
-			check(t, err)
-			return time.Since(began)
-		}
-		stopped.stop()
-		for range 3 {
-			if took := purgeTakes(0); took > 50*time.Millisecond {
-				t.Errorf("the purge of revisions that all running gateways have received took %v", took)
-			}
+		o := &overwrites{writer: c.gateway(t, pinnedTo("m0")).conn(t), padding: strings.Repeat("v", 1<<20)}
+		c.writeUntilStandby(t, o.writer)
+		if took := awaitPurge(t, o.writeAndCompact(t, 10), c.members...); took > 5*time.Second {
+			t.Errorf("the purge of events that all gateways have received took %v", took)
 		}
 		silent.calls.block(storepb.Handover_Report_FullMethodName, errBlocked)
-		if took := purgeTakes(time.Minute); took > time.Second {
-			t.Errorf("a gateway that has been silent for a minute has delayed a purge by %v", took)
+		if took := awaitPurge(t, o.writeAndCompact(t, 10), c.members...); took > 11*time.Second {
+			t.Errorf("a silent gateway has delayed the purge by %v", took)
 		}
-	})
-}
-
-// A gateway of release 0.9.0 reports no revision.
-func TestStoresBuildEventsForAGatewayThatReportsNoRevision(t *testing.T) {
-	withBus(t, 3, func(t *testing.T, c *testCluster) {
-		g := c.gateway(t, pinnedTo("m0"))
-		conn := g.conn(t)
-		c.writeUntilStandby(t, conn)
-		store := storepb.NewStoreClient(c.members[1].conn)
-		var before *storepb.Status
-		for range 5 {
-			_, err := storepb.NewHandoverClient(c.members[1].conn).Report(testContext(t), &storepb.GatewayState{Name: "old"})
-			check(t, err)
-			if before == nil {
-				before, err = store.GetStatus(testContext(t), &storepb.GetStatusRequest{})
-				check(t, err)
-			}
-			put(t, conn, "k", "")
-			time.Sleep(2 * time.Second) // simulated
-			put(t, conn, "k", "")
-		}
-		feed, err := store.Follow(testContext(t), &storepb.FollowRequest{After: before.Applied})
-		check(t, err)
-		_, err = feed.Recv()
-		check(t, err)
 	})
 }

@@ -2,6 +2,7 @@ package daemons
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,24 +45,25 @@ func (m *member) scannedRevision(t *testing.T) int64 {
 	return chunk.Revision
 }
 
-// leaveFollowersBehind puts the followers on standby, and makes puts that they receive late. It returns the last revision.
+// leaveFollowersBehind writes until the leader holds back the last commit from all followers, which are then on standby.
+// It returns the last revision.
 func (c *testCluster) leaveFollowersBehind(t *testing.T, writer *gateway) (revision int64) {
 	t.Helper()
 	conn := writer.conn(t)
-	c.writeUntilStandby(t, conn)
-	time.Sleep(time.Second) // the leader has received the reports
-	began := time.Now()
-	for range 5 {
-		revision = put(t, conn, "k", "v")
-	}
-	if took := time.Since(began); took != 0 {
-		t.Fatalf("puts beside members on standby took %v", took)
-	}
-	for i, m := range c.members[1:] {
-		if m.appliedRevision(t) == revision {
-			t.Fatalf("the store of m%d is on standby, but has received the last put at once", i+1)
+	commit := func(m *member) int { return sumOfSeries(t, m.metrics, "quartet_consensusd_commit_index") }
+	eventually(t, "all followers are behind", func() bool {
+		c.writeUntilStandby(t, conn)
+		began := time.Now()
+		for range 5 {
+			revision = put(t, conn, "k", "v")
 		}
-	}
+		if took := time.Since(began); took != 0 {
+			t.Fatalf("puts beside members on standby took %v", took)
+		}
+		return !slices.ContainsFunc(c.members[1:], func(m *member) bool {
+			return m.appliedRevision(t) == revision || commit(m) == commit(c.members[0])
+		})
+	})
 	return revision
 }
 
@@ -174,7 +176,7 @@ func TestDistantMemberStaysAwake(t *testing.T) {
 func TestStoreOnStandbyServesWithoutALeader(t *testing.T) {
 	withBus(t, 3, func(t *testing.T, c *testCluster) {
 		want := c.leaveFollowersBehind(t, c.gateway(t, pinnedTo("m0")))
-		time.Sleep(time.Second)
+		eventually(t, "the store has the last put", func() bool { return c.members[1].appliedRevision(t) == want })
 		c.calls.block(peerpb.Peer_Send_FullMethodName, errBlocked)
 		defer c.calls.unblock()
 		began := time.Now()

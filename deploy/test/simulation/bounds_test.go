@@ -23,8 +23,6 @@ var (
 	previewChangesMax int
 	//go:linkname shareBytesMax github.com/quartet-kv/quartet/services/lib/keyspace.shareBytesMax
 	shareBytesMax int64
-	//go:linkname eventsLinger github.com/quartet-kv/quartet/stored/internal/pipeline.eventsLinger
-	eventsLinger time.Duration
 	//go:linkname unusedMin github.com/quartet-kv/quartet/stored/internal/pipeline.unusedMin
 	unusedMin time.Duration
 	//go:linkname roundTripMax github.com/quartet-kv/quartet/stored/internal/pipeline.roundTripMax
@@ -42,7 +40,6 @@ func (b bounds) apply() {
 	lower("previewChangesMax", &previewChangesMax, b.PreviewChanges)
 	lower("shareBytesMax", &shareBytesMax, b.KeyspaceShareBytes)
 	if b.EagerStandby {
-		lower("eventsLinger", &eventsLinger, 200*time.Millisecond)
 		lower("unusedMin", &unusedMin, 100*time.Millisecond)
 		lower("roundTripMax", &roundTripMax, time.Second)
 	}

@@ -103,7 +103,7 @@ type bounds struct {
 	Leaderships, StatedLeaderships, Disputes, PreviewChanges int
 	WritebackBytes, CacheCommittedBytes, KeyspaceShareBytes  int64
 	TruncateEntries                                          uint64
-	// EagerStandby lets stores with a bus become quiet and go on standby between two calls, however distant they are.
+	// EagerStandby lets stores with a bus go on standby between two calls, however distant they are.
 	EagerStandby bool
 }
 

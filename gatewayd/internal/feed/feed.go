@@ -16,7 +16,6 @@ import (
 	"github.com/quartet-kv/quartet/services/bus/follow"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
@@ -45,7 +44,7 @@ func New(c bus.ReaderConfig, floor *rpc.Floor, to Consumers) *Feed {
 		c.Subscriber = follow.New(c.Pull, bus.QueueLimits{})
 	}
 	broker, _ := c.Subscriber.(*nats.Bus)
-	return &Feed{reader: bus.NewReader(c), sink: sink{Consumers: to, floor: floor, compacted: make(chan struct{}, 1)}, nats: broker}
+	return &Feed{reader: bus.NewReader(c), sink: sink{Consumers: to, floor: floor}, nats: broker}
 }
 
 // Run delivers batches until ctx ends or the feed fails.
@@ -65,9 +64,6 @@ func (f *Feed) Pulls() int64 { return f.reader.Pulls() }
 
 // Revision returns the last revision that the feed has received, or 0.
 func (f *Feed) Revision() int64 { return f.sink.revision.Load() }
-
-// Compacted receives a value when the feed has passed a compaction. It has one receiver.
-func (f *Feed) Compacted() <-chan struct{} { return f.sink.compacted }
 
 // NATS returns the addresses of the NATS servers, or "" if the feed does not use NATS.
 func (f *Feed) NATS() string {
@@ -91,18 +87,11 @@ type sink struct {
 	floor    *rpc.Floor
 	epoch    logid.Epoch  // of the last Reset
 	revision atomic.Int64 // of the last batch or Reset
-	// compacted gets a token when a batch changes compact, the compact revision.
-	compact   int64
-	compacted chan struct{}
 }
 
-// Accept records the revisions of a batch, and passes the batch to the consumers.
+// Accept records the revision of a batch, and passes the batch to the consumers.
 func (s *sink) Accept(ctx context.Context, b *buspb.Batch) error {
 	s.revision.Store(b.Revision)
-	if b.CompactRevision != s.compact {
-		s.compact = b.CompactRevision
-		clock.Wake(s.compacted)
-	}
 	at := logid.FromProto(b.At)
 	s.DependOn(at)
 	s.AuthVersion(b.AuthRevision, at)

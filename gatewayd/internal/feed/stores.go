@@ -78,20 +78,20 @@ func (s *Stores) followOne(ctx context.Context, member, bound uint64, r *storepb
 	if err == nil {
 		feed.first, err = feed.Recv()
 	}
-	if err == nil && s.directory.View().Local != member {
-		go s.leaveForPreferred(ctx, member, bound, leave)
+	// A stream with a position fills a gap and then ends. Any other stream stays open.
+	if err == nil && r.After.GetIndex() == 0 && s.directory.View().Local != member {
+		go s.leaveForPreferred(ctx, bound, leave)
 	}
 	return feed, err
 }
 
-// leaveForPreferred ends the feed of member's store once the gateway has rebound, or should follow its own member's store
-// instead. The choice at the start would otherwise decide which store sends every later batch. While NATS is down, that
-// would be the publisher for all gateways, because only its ring reaches back. It returns when ctx ends.
-func (s *Stores) leaveForPreferred(ctx context.Context, member, bound uint64, leave context.CancelFunc) {
+// leaveForPreferred ends the feed of a remote store once the gateway has rebound, or its local store is the first choice again.
+// The choice at the start would otherwise decide which store sends every later batch. It returns when ctx ends.
+func (s *Stores) leaveForPreferred(ctx context.Context, bound uint64, leave context.CancelFunc) {
 	defer leave()
-	for clock.Sleep(ctx, returnInterval) == nil {
-		first := s.directory.Penalties().First(s.directory.View(), cluster.Stored, bound)
-		if s.member() != bound || (first == bound && member != bound) {
+	for clock.Sleep(ctx, clock.UntilNext(returnInterval)) == nil {
+		v := s.directory.View()
+		if s.member() != bound || s.directory.Penalties().First(v, cluster.Stored, bound) == v.Local {
 			return
 		}
 	}

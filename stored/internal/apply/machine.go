@@ -30,8 +30,8 @@ const scratchMax = 1 << 14
 type Machine struct {
 	// Observe, if set, receives the time that each command took to apply. It must not affect the state.
 	Observe func(kind logpb.Command_Kind, success bool, took time.Duration)
-	// Quiet makes Apply build no events, and read only the previous values that a request needs. It affects neither the
-	// state nor the outcomes, and may change between two calls of Apply. A summary in Effects.Omitted is then incomplete.
+	// Quiet makes Apply build no events, and read only the previous values that a request needs. It changes no result
+	// except Effects.Revisions, and may change between two calls of Apply.
 	Quiet bool
 
 	state *mvcc.State
@@ -83,7 +83,7 @@ type Effects struct {
 	// Txns counts transactions that ran more than one operation, as etcd does; Ranges those
 	// operations of any transaction that read.
 	Txns, Ranges int
-	// Bytes is about what Revisions take, unless the events are omitted.
+	// Bytes is about what the events take, or would take without Machine.Quiet, unless they are omitted.
 	Bytes int
 	// Outcomes are valid until the next call of Apply.
 	Outcomes []outcome.Effect
@@ -92,6 +92,9 @@ type Effects struct {
 	Claimed bool
 	// Traces are the marks of requests that are followed.
 	Traces [][]byte
+
+	// quietKeys has the keys of the events that a quiet machine has not built.
+	quietKeys [][]byte
 }
 
 // Load returns the machine at the last checkpoint of the state's rows.

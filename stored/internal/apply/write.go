@@ -182,7 +182,7 @@ func (m *Machine) commit() {
 		m.toRows(changes)
 		m.toKeyspace(changes)
 	}
-	if m.effects.Omitted != nil || m.Quiet {
+	if m.effects.Omitted != nil {
 		m.effects.Bytes += m.write.bytes // responses and the write buffer still hold a part of it
 	} else if m.toEvents(changes); m.effects.Bytes > m.heldMax { // room does not count new values
 		m.omitEvents()
@@ -211,7 +211,11 @@ func (m *Machine) omitEvents() {
 			e.Omitted.Add(event.Key)
 		}
 	}
+	for _, key := range e.quietKeys {
+		e.Omitted.Add(key)
+	}
 	e.Revisions = nil
+	e.quietKeys = nil
 }
 
 // toKeyspace makes the changes visible to readers, all at once.
@@ -340,8 +344,22 @@ func (m *Machine) count(c *change) {
 	}
 }
 
-// toEvents encodes what watchers are told, once for all of them.
+// toEvents counts the size of the changes' events, and encodes them once for all watchers. A quiet machine keeps only their
+// keys, for omitEvents.
 func (m *Machine) toEvents(changes []change) {
+	for i := range changes {
+		c := &changes[i]
+		m.effects.Bytes += len(c.key) + len(c.encoded) + eventOverheadBytes
+		if c.prev.Exists() {
+			m.effects.Bytes += c.prevBytes
+		}
+		if m.Quiet {
+			m.effects.quietKeys = append(m.effects.quietKeys, c.key)
+		}
+	}
+	if m.Quiet {
+		return
+	}
 	r, events := newRevision(len(changes))
 	r.Revision = m.meta.Revision
 	for i := range changes {
@@ -350,7 +368,6 @@ func (m *Machine) toEvents(changes []change) {
 		if c.prev.Exists() {
 			e.PrevKv = kv.Encode(&c.prev)
 		}
-		m.effects.Bytes += len(e.Key) + len(e.Kv) + len(e.PrevKv) + eventOverheadBytes
 		r.Events[i] = e
 	}
 	m.effects.Revisions = append(m.effects.Revisions, r)

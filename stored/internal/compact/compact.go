@@ -8,8 +8,8 @@
 //  1. Wait for a checkpoint of the compacting command. A store that loses the command in a power
 //     cut must still be able to read the older revisions.
 //  2. Wait until no up-to-date watcher (mvcc.Retention), state transfer or snapshot needs the obsolete
-//     versions. Then announce the revision to readers (mvcc.State.Purging), so that a read below it
-//     returns etcd's error.
+//     versions, and let the ring of the change feed read the events that it lacks. Then announce the revision
+//     to readers (mvcc.State.Purging), so that a read below it returns etcd's error.
 //  3. Purge the index, and notify the callers of Wait.
 //  4. Rewrite the segments and merge the engine's tables, if enough of them is garbage.
 //
@@ -45,6 +45,8 @@ type Deps struct {
 	State *mvcc.State
 	// Sync returns when a checkpoint covers an index.
 	Sync func(ctx context.Context, index logid.Index) error
+	// KeepEvents returns when the ring of the change feed no longer needs the history up to a compact revision.
+	KeepEvents func(ctx context.Context, compact int64)
 	// Begin calls begin as soon as no export reads the state below a stamp.
 	Begin func(ctx context.Context, spared engine.Stamp, begin func()) error
 	// Free returns the free disk space. AmpleBytes is the free space at which the NOSPACE alarm clears.
@@ -143,6 +145,7 @@ func resting(ctx context.Context) func() error {
 	}
 }
 
+// purge runs the first three stages of a compaction.
 func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err := c.Sync(ctx, view.Log.Index); err != nil {
 		return err
@@ -150,6 +153,7 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err := c.State.Retention.Wait(ctx, view.Compact); err != nil {
 		return err
 	}
+	c.KeepEvents(ctx, view.Compact)
 	floor, err := c.State.StampOf(view.Compact)
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ const (
 	// stateTTL is how long a silent gateway is remembered. Clients may still be connected to a gateway that has frozen.
 	stateTTL = 10 * time.Minute
 	// feedTTL is how long the change feed of a silent gateway counts for OldestFeed.
-	feedTTL = time.Minute
+	feedTTL = 10 * time.Second
 	// statesMax limits the gateways. The oldest state gives way to a new one.
 	statesMax = 1024
 )
@@ -32,8 +32,6 @@ type Board struct {
 
 	// Moving is called with the revision after which moving watchers need their events, unless it is nil.
 	Moving func(through int64)
-	// UnknownFeed is called for each report of a running gateway that names no revision of its change feed, unless it is nil.
-	UnknownFeed func()
 	// Registered returns the registered gateways, and false while the store does not serve.
 	Registered func() ([]*logpb.Gateway, bool)
 	// Loads keeps the loads of the reports.
@@ -58,9 +56,6 @@ func (b *Board) Report(_ context.Context, state *storepb.GatewayState) (*storepb
 		state.Load = nil
 	}
 	b.keep(state)
-	if b.UnknownFeed != nil && state.FeedRevision == 0 && !state.Stopped {
-		b.UnknownFeed()
-	}
 	registered, serves := b.Registered()
 	if !serves {
 		return &storepb.ReportStateResponse{}, nil
@@ -86,7 +81,7 @@ func (b *Board) keep(state *storepb.GatewayState) {
 }
 
 // OldestFeed returns the lowest revision that a gateway has reported for its change feed, or math.MaxInt64 if there is none.
-// A silent gateway counts for feedTTL, because it may only be paused or cut off.
+// A silent gateway counts for feedTTL, because a busy one can miss some reports.
 func (b *Board) OldestFeed() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -19,8 +19,6 @@ const (
 	// retentionMax limits the delay of one purge, because a read can depend on a slow client.
 	retentionMax  = time.Minute
 	retentionPoll = 100 * time.Millisecond
-	// reportPoll is short, because the gateways' reports usually arrive right after the compaction.
-	reportPoll = 5 * time.Millisecond
 )
 
 // Retention delays a purge while gateways read events that the change feed has not delivered, or that watchers have missed
@@ -61,9 +59,9 @@ func (r *Retention) Begin(through int64) {
 	r.through = through
 }
 
-// Unpublished records that another store has published the events up to a revision, and that this store may keep none of
-// them. If the publisher fails, only the history has these events. A purge therefore waits until all gateways have
-// received them.
+// Unpublished records that another store publishes the events up to a revision, and that they may leave this store's ring.
+// A quiet store can run far ahead of the publisher. If the publisher then fails, only the history has these events, so a
+// purge waits until the gateways have received them.
 func (r *Retention) Unpublished(through int64) { r.unpublished.Store(through) }
 
 // Hold records a read of the history from a revision on, until release is called. Another read may follow it.
@@ -96,14 +94,8 @@ func (r *Retention) expectsLocked(revision int64, at time.Time) bool {
 
 // Wait returns when a purge up to a compact revision may begin. It fails only if ctx ends.
 func (r *Retention) Wait(ctx context.Context, compact int64) error {
-	for began := time.Now(); time.Since(began) < retentionMax; {
-		pause := retentionPoll
-		if r.gatewayLacks(compact) {
-			pause = reportPoll
-		} else if !r.held(compact) {
-			return nil
-		}
-		if err := clock.Sleep(ctx, pause); err != nil {
+	for began := time.Now(); (r.gatewayLacks(compact) || r.held(compact)) && time.Since(began) < retentionMax; {
+		if err := clock.Sleep(ctx, retentionPoll); err != nil {
 			return err
 		}
 	}

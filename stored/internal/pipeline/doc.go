@@ -20,9 +20,8 @@
 //
 // # Quiet stores and the standby
 //
-// With a bus, only the publisher's events reach the gateways. Every other store is quiet (quiet.go): it builds no
-// events, unless a gateway wants them or the term has just changed. Instead it purges no revision that a gateway has not
-// received (mvcc.Retention), so that its history can replace the events if the publisher fails.
+// With a bus, only the publisher's events reach the gateways. Every other store is quiet while no gateway follows it: it
+// builds no events. Its ring reads them from the history if they are needed after all (see package publish).
 //
 // A quiet store that nobody uses goes on standby (report.go). It reports that to the local consensusd, and then receives
 // its entries late and in batches. A read, a status request or a stream of outcomes ends the standby (mvcc.Standby). A

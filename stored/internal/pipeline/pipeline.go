@@ -106,8 +106,6 @@ type Pipeline struct {
 		sync.Mutex
 		begun  chan struct{} // closed and replaced when a checkpoint begins
 		failed error         // the Machine must not be used any more
-		// eventsUntil is the time of Clock until which the store builds events; see quiet.
-		eventsUntil time.Duration
 	}
 }
 
@@ -242,7 +240,7 @@ func eachTerm(r *consensuspb.DeliverResponse, apply func(*consensuspb.DeliverRes
 // applyResponse applies a response, with or without events, and publishes its effects. The caller holds mu.
 func (p *Pipeline) applyResponse(r *consensuspb.DeliverResponse) error {
 	start, began := p.Clock.Now(), time.Now()
-	p.Machine.Quiet = p.quiet(r, start)
+	p.Machine.Quiet = p.HasBus && !r.Publish && !p.Ring.Followed()
 	if !p.Machine.Quiet || p.Hub.Streaming() || p.State.View().ClaimMember == p.Member() { // a gateway or the primary lessor waits
 		p.State.Standby.Use()
 	}
@@ -279,25 +277,21 @@ func (p *Pipeline) publish(r *consensuspb.DeliverResponse, effects *apply.Effect
 	if batch.Omitted != nil {
 		batchBytes = bus.SizeOf(batch)
 	}
-	if p.Machine.Quiet && len(r.Entries) > 0 {
-		p.Ring.Skip(batch)
-	} else {
-		p.Ring.Add(batch, batchBytes, r.Publish)
-	}
+	p.Ring.Add(batch, batchBytes, r.Publish)
 	p.Leases.Add(effects, view)
 }
 
-// retain delays the purge of events that gateways may have to read from the history. These are the events that another
-// store publishes, those that a batch omits, and those that have filled half of the ring, in one batch or in several.
-// Later batches can push the last kind out of the ring at any time.
+// retain delays the purge of events that gateways may have to read from the history: those that a batch omits, and those
+// that have filled half of the ring, in one batch or in several. Later batches can push them out of the ring at any time.
 func (p *Pipeline) retain(effects *apply.Effects, revision int64, publishes bool) {
-	if p.HasBus && !publishes && effects.RevisionCount > 0 {
-		p.State.Retention.Unpublished(revision)
-	}
 	p.unretainedBytes += effects.Bytes
-	if effects.Omitted != nil || p.unretainedBytes > p.Ring.BytesMax()/2 {
-		p.State.Retention.Begin(revision)
-		p.unretainedBytes = 0
+	if effects.Omitted == nil && p.unretainedBytes <= p.Ring.BytesMax()/2 {
+		return
+	}
+	p.unretainedBytes = 0
+	p.State.Retention.Begin(revision)
+	if p.HasBus && !publishes {
+		p.State.Retention.Unpublished(revision)
 	}
 }
 
@@ -329,7 +323,7 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 	m.Revision.Set(float64(view.Revision))
 }
 
-// batchOf returns the batch of the change feed for some effects.
+// batchOf returns the batch of the change feed for some effects. Pull marks a batch that lacks its events.
 func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 	b := &buspb.Batch{
 		ClusterId: v.ClusterID, History: v.History.ID, At: v.At().Proto(), PrevIndex: uint64(e.Prev.Index), PrevTerm: uint64(e.Prev.Term),
@@ -340,7 +334,8 @@ func batchOf(e *apply.Effects, v *mvcc.View, auth uint64) *buspb.Batch {
 		b.PrevLeadership = v.Lineage.Identify(e.Prev).Leadership
 	}
 	if e.Omitted != nil {
-		b.Pull, b.Omitted = true, e.Omitted.Summary()
+		b.Omitted = e.Omitted.Summary()
 	}
+	b.Pull = len(e.Revisions) < e.RevisionCount
 	return b
 }

@@ -6,7 +6,11 @@
 // memory limit holds the recent batches, and the bus and each follower have a position in it. Without a
 // bus, the ring can stay smaller while its followers keep up. The state machine encodes each event
 // once, and the ring only holds pointers. A follower whose position has left the ring can ask for
-// one batch that summarizes the missing keys from the history. The ring of a quiet store is empty (see package pipeline).
+// one batch that summarizes the missing keys from the history.
+//
+// A quiet store (see package pipeline) adds incomplete batches, which have no events but count with their size. The ring
+// reads these events from the history when a follower needs them, and before a purge removes them (complete.go). Followers
+// therefore get the same batches from a quiet store as from any other.
 //
 // Followers in other processes may ask for compressed batches. The first follower that sends a batch compresses it, and
 // the others reuse the result (compressed.go). The NATS bus compresses its own messages.

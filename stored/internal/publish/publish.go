@@ -4,6 +4,8 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,8 +36,12 @@ type Publisher struct {
 	Failed  prometheus.Counter // and those that went nowhere
 	// ChangedKeys summarizes the keys that have changed after a position, up to a revision.
 	ChangedKeys func(ctx context.Context, since bus.Position, through int64) (*buspb.KeySummary, error)
+	// Events returns the revisions after one revision up to another, with all their events.
+	Events func(ctx context.Context, after, through int64) ([]*buspb.Revision, error)
 
 	compressed compressedBatches
+	// completing is held during Complete, so that followers share one read and no purge overtakes it.
+	completing sync.Mutex
 }
 
 // Run publishes to the bus while the store is told to, until ctx ends. What was
@@ -118,7 +124,7 @@ func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, o *outage) {
 	}
 }
 
-// Follow sends every batch after the position req.After. Without that position, it begins with firstBatch.
+// Follow sends every batch after the position req.After, and completes it first. Without that position, it begins with firstBatch.
 // It compresses batches for a caller that accepts them and is in another process.
 func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
 	ctx := g.Context()
@@ -146,6 +152,12 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 		v = p.Ring.after(at)
 		if v.behind || !after.IsZero() && v.end.At.GetEpoch() != uint64(after.Epoch) {
 			return errs.ErrFollowBehind
+		}
+		if slices.ContainsFunc(v.batches, incomplete) {
+			if p.Complete(ctx, at, v.batches[len(v.batches)-1].Revision) != nil {
+				return errs.ErrFollowBehind
+			}
+			continue
 		}
 		for _, b := range v.batches {
 			if err := g.Send(b); err != nil {

@@ -23,7 +23,6 @@ type Ring struct {
 		entries     []ringEntry // the oldest first
 		bytes       int
 		followers   map[*atomic.Uint64]struct{} // the index that each has received
-		wanted      bool                        // see Wanted
 		end         *buspb.Batch                // the state after the last batch, as a heartbeat
 		added       chan struct{}               // closed and replaced when a batch is added
 		publish     bool
@@ -76,44 +75,20 @@ func (r *Ring) Add(b *buspb.Batch, bytes int, publish bool) {
 	}
 }
 
-// Skip empties the ring, and moves it to the end of a batch whose events were not built. Every earlier position is then
-// behind the ring.
-func (r *Ring) Skip(b *buspb.Batch) {
+// Followed reports whether the ring has a follower.
+func (r *Ring) Followed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.entries = nil
-	r.mu.bytes = 0
-	r.mu.publish = false
-	r.mu.end = heartbeat(b)
-	close(r.mu.added)
-	r.mu.added = make(chan struct{})
+	return len(r.mu.followers) > 0
 }
 
-// Want makes the next call of Wanted return true.
-func (r *Ring) Want() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.wanted = true
-}
-
-// Wanted reports whether the ring has had a call of Want or a follower since the previous call. A follower counts even if
-// it was refused as behind.
-func (r *Ring) Wanted() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	wanted := r.mu.wanted || len(r.mu.followers) > 0
-	r.mu.wanted = false
-	return wanted
-}
-
-// join registers a follower that has received the batches up to index, until it calls leave. The follower updates received.
+// join registers a follower that has received the batches up to index. The follower updates received.
 func (r *Ring) join(index logid.Index) (received *atomic.Uint64, leave func()) {
 	received = new(atomic.Uint64)
 	received.Store(uint64(index))
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.followers[received] = struct{}{}
-	r.mu.wanted = true
 	return received, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()

@@ -1,0 +1,71 @@
+package publish
+
+import (
+	"context"
+	"slices"
+	"sort"
+
+	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/services/bus"
+	"github.com/quartet-kv/quartet/services/lib/logid"
+)
+
+// incomplete reports whether a batch comes from a quiet store, and still lacks its events.
+func incomplete(b *buspb.Batch) bool { return b.Pull && b.Omitted == nil }
+
+// Complete reads from the history the events of the ring's incomplete batches after an index, up to a revision.
+func (p *Publisher) Complete(ctx context.Context, after logid.Index, through int64) error {
+	p.completing.Lock()
+	defer p.completing.Unlock()
+	for {
+		batches := p.Ring.incompleteRun(after, through)
+		if len(batches) == 0 {
+			return nil
+		}
+		last := batches[len(batches)-1]
+		revisions, err := p.Events(ctx, batches[0].PrevRevision, last.Revision)
+		if err != nil {
+			return err
+		}
+		for _, b := range batches {
+			n := b.Revision - b.PrevRevision
+			complete := bus.ToPull(b)
+			complete.Pull = false
+			complete.Revisions = slices.Clone(revisions[:n]) // the other batches may leave the ring earlier
+			revisions = revisions[n:]
+			p.Ring.replace(complete)
+		}
+		after = logid.Index(last.At.Index)
+	}
+}
+
+// incompleteRun returns the first incomplete batches after an index that begin before a revision. Their revisions are
+// consecutive.
+func (r *Ring) incompleteRun(after logid.Index, through int64) (run []*buspb.Batch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, e := range r.mu.entries[r.searchLocked(uint64(after)+1):] {
+		b := e.batch
+		if b.PrevRevision >= through || len(run) == batchesPerLook || (len(run) > 0 && b.PrevRevision != run[len(run)-1].Revision) {
+			break
+		}
+		if incomplete(b) {
+			run = append(run, b)
+		}
+	}
+	return run
+}
+
+// replace exchanges the batch that ends where b ends, unless it has left the ring.
+func (r *Ring) replace(b *buspb.Batch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e := &r.mu.entries[r.searchLocked(b.At.Index)]; e.batch.At.Index == b.At.Index {
+		e.batch = b
+	}
+}
+
+// searchLocked returns the position of the first entry that ends at or after an index.
+func (r *Ring) searchLocked(index uint64) int {
+	return sort.Search(len(r.mu.entries), func(i int) bool { return r.mu.entries[i].batch.At.Index >= index })
+}
