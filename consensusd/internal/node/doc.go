@@ -102,7 +102,8 @@
 // quickly even with a long election timeout, and a member that restarts beside a leader disturbs nobody.
 //
 // The followers also campaign early if all connections of the leader have closed, or if the leader reports that it
-// hears no quorum (failover.go).
+// hears no quorum (failover.go). They do the same if the leader has been silent for an election timeout, and the
+// first candidate's log is too short to win.
 //
 // # Leadership transfer
 //

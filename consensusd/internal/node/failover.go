@@ -113,17 +113,24 @@ func (n *Node) campaignEarly() {
 
 // onPreVote handles a pre-vote request. During a failover, a member supports only a candidate with a newer log, or
 // with an equal log and a lower ID. Two candidates therefore do not split the vote, whatever the round trip takes.
+//
+// A candidate with an older log starts a failover at a follower whose leader has been silent for an election timeout. A member
+// on standby often lacks the last entry, and the election would otherwise wait for the random timeout of another member.
 func (n *Node) onPreVote(m *raftpb.Message) {
+	lastTerm, err := n.deps.Storage.Term(n.last)
+	if err != nil {
+		lastTerm = n.term // the entry is not written yet
+	}
+	newer := cmp.Or(cmp.Compare(m.GetLogTerm(), lastTerm), cmp.Compare(m.GetIndex(), n.last))
+	if lead := n.raw.BasicStatus().Lead; newer < 0 && lead != raft.None && !n.heardWithin(lead, n.cfg.ElectionTicks-1) {
+		n.beginFailover(lead, 0, "it is silent, and another member campaigns with an older log")
+	}
 	if !n.failingOver() || m.GetTerm() != n.failover.term+1 {
 		n.failover.early, n.failover.earlyAt = m, n.deps.Clock.Now()
 		n.step(m)
 		return
 	}
-	lastTerm, err := n.deps.Storage.Term(n.last)
-	if err != nil {
-		lastTerm = n.failover.term // the entry is not written yet
-	}
-	if cmp.Or(cmp.Compare(m.GetLogTerm(), lastTerm), cmp.Compare(m.GetIndex(), n.last), cmp.Compare(n.cfg.ID.Member, m.GetFrom())) > 0 {
+	if cmp.Or(newer, cmp.Compare(n.cfg.ID.Member, m.GetFrom())) > 0 {
 		n.failover.yielded, n.supported = true, m
 		n.step(m)
 	} else if n.raw.BasicStatus().RaftState == raft.StateFollower {

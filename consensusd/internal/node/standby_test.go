@@ -9,9 +9,9 @@ import (
 
 // standbyWorld returns a cluster whose stores are all on standby. The leader has just ranked its followers: the entries go
 // to those in prompt at once, and are held back for those in held.
-func standbyWorld(t *testing.T, members int) (w *world, lead *machine, prompt, held []*machine) {
+func standbyWorld(t *testing.T, seed uint64, members int) (w *world, lead *machine, prompt, held []*machine) {
 	t.Helper()
-	w = newWorld(t, 1, members)
+	w = newWorld(t, seed, members)
 	for _, m := range w.machines {
 		m.store.standby = true
 	}
@@ -70,7 +70,7 @@ func TestHeldAppendsAreReleased(t *testing.T) {
 		"by a leadership transfer": func(lead, _, held *machine) { _ = lead.node.Move(held.id) },
 	} {
 		for _, members := range []int{3, 5} {
-			w, lead, prompt, held := standbyWorld(t, members)
+			w, lead, prompt, held := standbyWorld(t, 1, members)
 			want := lead.node.Commit()
 			if slices.ContainsFunc(slices.Concat(prompt, held), func(m *machine) bool { return m.node.Commit() == want }) {
 				t.Fatalf("%d members: the commit index was sent at once", members)
@@ -85,7 +85,7 @@ func TestHeldAppendsAreReleased(t *testing.T) {
 }
 
 func TestHeldEntriesAreLimitedInBytes(t *testing.T) {
-	w, lead, _, held := standbyWorld(t, 3)
+	w, lead, _, held := standbyWorld(t, 1, 3)
 	w.forge = func(p packet) []packet {
 		if slices.ContainsFunc(p.messages, (*raftpb.Message).GetReject) {
 			t.Error("an append has overtaken the held ones")
@@ -101,7 +101,7 @@ func TestHeldEntriesAreLimitedInBytes(t *testing.T) {
 }
 
 func TestHeldMemberReplacesAStalledOne(t *testing.T) {
-	w, lead, prompt, _ := standbyWorld(t, 3)
+	w, lead, prompt, _ := standbyWorld(t, 1, 3)
 	prompt[0].stalled = true
 	lead.propose(t, 10)
 	if lead.node.Commit() == lead.lastIndex() {
@@ -115,7 +115,7 @@ func TestHeldMemberReplacesAStalledOne(t *testing.T) {
 }
 
 func TestEachTickRanksTheFollowersAgain(t *testing.T) {
-	w, lead, _, held := standbyWorld(t, 3)
+	w, lead, _, held := standbyWorld(t, 1, 3)
 	w.tick()
 	lead.commit(t, 10)
 	if held[0].lastIndex() != lead.lastIndex() {
@@ -124,7 +124,7 @@ func TestEachTickRanksTheFollowersAgain(t *testing.T) {
 }
 
 func TestMemberThatReadsIsNotHeldBack(t *testing.T) {
-	w, lead, _, held := standbyWorld(t, 3)
+	w, lead, _, held := standbyWorld(t, 1, 3)
 	held[0].node.AskRead()
 	w.settle()
 	for range 3 {
@@ -137,7 +137,7 @@ func TestMemberThatReadsIsNotHeldBack(t *testing.T) {
 
 func TestFailoverNeedsNoTickWhileEntriesAreHeld(t *testing.T) {
 	for _, members := range []int{3, 5} {
-		w, lead, prompt, held := standbyWorld(t, members)
+		w, lead, prompt, held := standbyWorld(t, 1, members)
 		committed := lead.node.Commit()
 		lead.crash()
 		for _, m := range slices.Concat(prompt, held) {
@@ -149,3 +149,41 @@ func TestFailoverNeedsNoTickWhileEntriesAreHeld(t *testing.T) {
 		}
 	}
 }
+
+// The first election timeout must suffice, also if it is that of a member whose log is too short to win.
+func TestSilentLeaderIsReplacedAtTheFirstTimeoutWhileEntriesAreHeld(t *testing.T) {
+	for seed := range uint64(40) {
+		w, lead, _, _ := standbyWorld(t, seed, 3+2*int(seed%2))
+		term := lead.term()
+		lead.crash()
+		var first uint64
+		w.forge = func(p packet) []packet {
+			if first == 0 && slices.ContainsFunc(p.messages, isPreVote) {
+				first = p.from
+			}
+			return []packet{p}
+		}
+		w.until("a member campaigns", 2*electionTicks, func() bool { return first != 0 })
+		if next := w.leader(); next == nil || next.term() != term+1 {
+			t.Errorf("seed %d: the timeout of member %d has not led to a leader of the next term", seed, first)
+		}
+	}
+}
+
+func TestMemberThatIsCutOffAndBehindCausesNoElection(t *testing.T) {
+	w, lead, _, held := standbyWorld(t, 1, 3)
+	term := lead.term()
+	w.cut = func(a, b uint64) bool { return a+b == lead.id+held[0].id }
+	w.forge = func(p packet) []packet {
+		if p.from != held[0].id && slices.ContainsFunc(p.messages, isPreVote) {
+			t.Errorf("member %d hears its leader, but campaigns", p.from)
+		}
+		return []packet{p}
+	}
+	w.run(5 * electionTicks)
+	if lead.term() != term {
+		t.Error("the term has changed")
+	}
+}
+
+func isPreVote(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgPreVote }
