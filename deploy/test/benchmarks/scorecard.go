@@ -41,12 +41,7 @@ func defaultScorecard() scorecard {
 	}
 }
 
-func scorecardCommand() *cobra.Command {
-	c := defaultScorecard()
-	cmd := &cobra.Command{
-		Use:   "scorecard",
-		Short: "Compare CPU, memory, disk writes, latency and failover with etcd and with an older Quartet",
-		Long: `Runs each scenario on a new cluster of each target, in turn, and prints the median of the rounds.
+const scorecardHelp = `Runs each scenario on a new cluster of each target, in turn, and prints the median of the rounds.
 CPU is the user and system time of all server processes. Memory is the sum of their peak anonymous
 memory. Disk is the number of bytes that they sent to the storage layer. Linux only.
 
@@ -100,7 +95,14 @@ empty directory and --self-heal. It runs only on this build.
 
 Each figure of Quartet is followed by its ratio to etcd 3.7. In the rows marked †, the ratio is to
 the better of etcd 3.7 and 3.4. In the rows marked ‡, it is to the column "member". With the default
-flags the run takes two to three hours.`,
+flags the run takes two to three hours.`
+
+func scorecardCommand() *cobra.Command {
+	c := defaultScorecard()
+	cmd := &cobra.Command{
+		Use:   "scorecard",
+		Short: "Compare CPU, memory, disk writes, latency and failover with etcd and with an older Quartet",
+		Long: scorecardHelp,
 		Example: "  go run ./deploy/test/benchmarks scorecard --previous-binary old/quartet\n" +
 			"  go run ./deploy/test/benchmarks scorecard --scenarios put --targets compact,etcd37\n" +
 			"  go run ./deploy/test/benchmarks scorecard --scenarios light,updates,put --targets compose,etcd37-docker",
