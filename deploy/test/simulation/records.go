@@ -40,6 +40,8 @@ func (m *machine) examine(r slog.Record) {
 		w.journal.count("a member votes without its store")
 	case "the store is on standby":
 		w.journal.count("a store goes on standby")
+	case "read the events of incomplete batches from the history":
+		w.journal.count("a quiet store completes its ring")
 	case "no store has the missing changes in memory; asking for a summary of their keys":
 		w.journal.count("a gateway bridges a gap in its change feed")
 	case "store opened":

@@ -35,6 +35,7 @@ func (p *Publisher) Complete(ctx context.Context, after logid.Index, through int
 			revisions = revisions[n:]
 			p.Ring.replace(complete)
 		}
+		p.Log.Debug("read the events of incomplete batches from the history", "revision", last.Revision)
 		after = logid.Index(last.At.Index)
 	}
 }

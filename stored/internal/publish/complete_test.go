@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"slices"
 	"testing"
 
@@ -31,6 +32,7 @@ func newMixedRing(batchesMax int) *mixedRing {
 	bytes := batchesMax * (mixedBatchBytes + batchOverheadBytes)
 	r.Ring = NewRing(bytes, bytes, &buspb.Batch{At: &logpb.LogID{Epoch: 1, Index: 1}})
 	r.Clock = new(clock.Manual)
+	r.Log = slog.New(slog.DiscardHandler)
 	r.Events = func(_ context.Context, after, through int64) ([]*buspb.Revision, error) {
 		if after < r.purged {
 			return nil, errors.New("purged")
