@@ -244,7 +244,7 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 			Entries: m.entries, Commands: m.commands, Revisions: m.revisions, Puts: m.puts, Deletes: m.deletes, Ranges: m.ranges, Txns: m.txns,
 			ApplySeconds: m.applySeconds, SlowApplies: m.slowApplies,
 			CommitSeconds: m.commitSeconds, SyncSeconds: m.syncSeconds, Applied: m.applied, Synced: m.synced, Revision: m.revision,
-			Standby: m.standby,
+			StandbyEntries: m.standbyEntries,
 		},
 	})
 	in.leases.Preview, in.leases.Log = in.pipeline.Preview, deps.Log
@@ -261,13 +261,10 @@ func (s *Stored) newInstance(rows *rowstore.Store) (*instance, error) {
 	return in, nil
 }
 
-// keepEvents completes the ring before a purge. A history that cannot be read must not prevent the purge, which may free a
-// full disk. The gateways then find these events missing, and ask another store.
-func (in *instance) keepEvents(ctx context.Context, compact int64) {
+// keepEvents completes the ring up to a compact revision. The pipeline may still be adding the compaction's own batch.
+func (in *instance) keepEvents(ctx context.Context, compact int64) error {
 	in.pipeline.WaitPublished()
-	if err := in.publish.Complete(ctx, 0, compact); err != nil && ctx.Err() == nil {
-		in.log.Warn("reading the recent events before a purge failed; this store cannot resend them", "revision", compact, "err", err)
-	}
+	return in.publish.Complete(ctx, 0, compact)
 }
 
 // Run follows the log until ctx ends, and returns nil; or until the store cannot

@@ -52,7 +52,7 @@ type GatewayState struct {
 	// Nats lists the gateway's NATS servers as host:port. It is empty if the gateway reads the change feed from a store.
 	Nats string `protobuf:"bytes,15,opt,name=nats,proto3" json:"nats,omitempty"`
 	// Feed_revision is the last revision that the gateway has received from the change feed, or 0. A store that does not publish
-	// delays the purge of later revisions whose events do not fit its ring.
+	// delays the purge of later revisions whose events may leave its ring.
 	FeedRevision  int64 `protobuf:"varint,16,opt,name=feed_revision,json=feedRevision,proto3" json:"feed_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -102,7 +102,7 @@ func scorecardCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "scorecard",
 		Short: "Compare CPU, memory, disk writes, latency and failover with etcd and with an older Quartet",
-		Long: scorecardHelp,
+		Long:  scorecardHelp,
 		Example: "  go run ./deploy/test/benchmarks scorecard --previous-binary old/quartet\n" +
 			"  go run ./deploy/test/benchmarks scorecard --scenarios put --targets compact,etcd37\n" +
 			"  go run ./deploy/test/benchmarks scorecard --scenarios light,updates,put --targets compose,etcd37-docker",

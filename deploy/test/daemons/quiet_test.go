@@ -47,16 +47,23 @@ func withBus(t *testing.T, size int, test func(*testing.T, *testCluster)) {
 // writeUntilStandby writes until the stores of all followers are on standby, and therefore quiet.
 func (c *testCluster) writeUntilStandby(t *testing.T, conn *grpc.ClientConn) {
 	t.Helper()
-	eventually(t, "all followers are on standby", func() bool {
-		put(t, conn, "other", "")
-		time.Sleep(90 * time.Millisecond) // simulated
-		return !slices.ContainsFunc(c.members[1:], func(m *member) bool { return !m.onStandby(t) })
-	})
+	eventually(t, "all followers are on standby", func() bool { return putOnStandby(t, conn, c.members[1:]...) })
 }
 
-func (m *member) onStandby(t *testing.T) bool {
+// putOnStandby makes a put, and reports whether the stores of some members have all applied it on standby.
+func putOnStandby(t *testing.T, conn *grpc.ClientConn, members ...*member) bool {
 	t.Helper()
-	return sumOfSeries(t, m.metrics, "quartet_stored_standby") == 1
+	const metric = "quartet_stored_standby_entries_total"
+	before := map[*member]int{}
+	for _, m := range members {
+		before[m] = sumOfSeries(t, m.metrics, metric)
+	}
+	revision := put(t, conn, "other", "")
+	time.Sleep(90 * time.Millisecond) // simulated; fewer puts fill the time until a standby
+	return !slices.ContainsFunc(members, func(m *member) bool {
+		eventually(t, "the store has the put", func() bool { return m.appliedRevision(t) == revision })
+		return sumOfSeries(t, m.metrics, metric) == before[m]
+	})
 }
 
 // overwrites writes numbered values of the key "k", and checks that a watcher receives them with their previous values.

@@ -152,8 +152,7 @@ func TestStoreThatIsReadStaysAwake(t *testing.T) {
 		eventually(t, "the other follower is on standby", func() bool {
 			_, err := staleGet(testContext(t), reader, "k")
 			check(t, err)
-			put(t, conn, "k", "v")
-			return c.members[2].onStandby(t)
+			return putOnStandby(t, conn, c.members[2])
 		})
 	})
 }

@@ -46,7 +46,7 @@ type Deps struct {
 	// Sync returns when a checkpoint covers an index.
 	Sync func(ctx context.Context, index logid.Index) error
 	// KeepEvents returns when the ring of the change feed no longer needs the history up to a compact revision.
-	KeepEvents func(ctx context.Context, compact int64)
+	KeepEvents func(ctx context.Context, compact int64) error
 	// Begin calls begin as soon as no export reads the state below a stamp.
 	Begin func(ctx context.Context, spared engine.Stamp, begin func()) error
 	// Free returns the free disk space. AmpleBytes is the free space at which the NOSPACE alarm clears.
@@ -153,7 +153,9 @@ func (c *Compactor) purge(ctx context.Context, view *mvcc.View) error {
 	if err := c.State.Retention.Wait(ctx, view.Compact); err != nil {
 		return err
 	}
-	c.KeepEvents(ctx, view.Compact)
+	if err := c.KeepEvents(ctx, view.Compact); err != nil {
+		return err
+	}
 	floor, err := c.State.StampOf(view.Compact)
 	if err != nil {
 		return err

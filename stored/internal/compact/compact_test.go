@@ -57,7 +57,7 @@ func open(t *testing.T, disk *rowstoretest.Disk) *store {
 	s.compactor = compact.New(compact.Deps{
 		State:      s.State,
 		Sync:       func(context.Context, logid.Index) error { return s.Checkpoint() },
-		KeepEvents: func(context.Context, int64) {},
+		KeepEvents: func(context.Context, int64) error { return nil },
 		Begin:      func(_ context.Context, _ engine.Stamp, begin func()) error { begin(); return nil },
 		Free:       func() (int64, error) { return s.free.Load(), nil },
 		AmpleBytes: ampleBytes,

@@ -59,7 +59,7 @@ type Metrics struct {
 	ApplySeconds, CommitSeconds  prometheus.Observer
 	SyncSeconds                  prometheus.Observer
 	Applied, Synced, Revision    prometheus.Gauge
-	Standby                      prometheus.Gauge
+	StandbyEntries               prometheus.Counter
 }
 
 // Deps are what a Pipeline joins.
@@ -302,6 +302,7 @@ func (p *Pipeline) WaitPublished() {
 	defer p.publishing.Unlock()
 }
 
+// observe adds an applied response to the metrics.
 func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effects, view *mvcc.View, start time.Duration) {
 	if len(r.Entries) == 0 {
 		return
@@ -313,6 +314,9 @@ func (p *Pipeline) observe(r *consensuspb.DeliverResponse, effects *apply.Effect
 		m.SlowApplies.Inc()
 	}
 	m.Entries.Add(float64(len(r.Entries)))
+	if p.State.Standby.Active() {
+		m.StandbyEntries.Add(float64(len(r.Entries)))
+	}
 	m.Commands.Add(float64(len(effects.Outcomes)))
 	m.Revisions.Add(float64(effects.RevisionCount))
 	m.Puts.Add(float64(effects.Puts))

@@ -44,7 +44,7 @@ type reporter struct {
 // run reports after each change, until ctx ends or the stream fails. A store without writes stays as it is, because
 // a standby would save nothing.
 func (r *reporter) run(ctx context.Context) {
-	defer r.endStandby()
+	defer r.State.Standby.End()
 	r.unusedSince = r.Clock.Now()
 	for r.send() == nil {
 		// The pause ends at the same time as the process's other periodic work.
@@ -91,7 +91,6 @@ func (r *reporter) maybeBeginStandby(ctx context.Context) {
 		return
 	}
 	r.needed = r.State.Standby.Begin()
-	r.Metrics.Standby.Set(1)
 	r.Log.Debug("the store is on standby")
 }
 
@@ -114,7 +113,7 @@ func (r *reporter) nearLeader(ctx context.Context) bool {
 // catchUp ends the standby once the store has the delayed entries. The report releases those at the local consensusd,
 // and the request for a read index releases those at the leader.
 func (r *reporter) catchUp(ctx context.Context) {
-	defer r.endStandby()
+	defer r.State.Standby.End()
 	r.needed = nil
 	if r.send() != nil {
 		return
@@ -127,11 +126,6 @@ func (r *reporter) catchUp(ctx context.Context) {
 		return
 	}
 	_ = r.waitApplied(ctx, index) // a store that is behind serves what it has, as without a standby
-}
-
-func (r *reporter) endStandby() {
-	r.Metrics.Standby.Set(0)
-	r.State.Standby.End()
 }
 
 // AskReadIndex returns an index at or above every committed entry. It asks the local consensusd, which need not lead.

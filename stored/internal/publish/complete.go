@@ -13,7 +13,8 @@ import (
 // incomplete reports whether a batch comes from a quiet store, and still lacks its events.
 func incomplete(b *buspb.Batch) bool { return b.Pull && b.Omitted == nil }
 
-// Complete reads from the history the events of the ring's incomplete batches after an index, up to a revision.
+// Complete reads from the history the events of the ring's incomplete batches after an index, up to a revision. If a read
+// fails, the ring drops those batches, so that followers ask another store. Complete fails only if ctx ends.
 func (p *Publisher) Complete(ctx context.Context, after logid.Index, through int64) error {
 	p.completing.Lock()
 	defer p.completing.Unlock()
@@ -24,8 +25,13 @@ func (p *Publisher) Complete(ctx context.Context, after logid.Index, through int
 		}
 		last := batches[len(batches)-1]
 		revisions, err := p.Events(ctx, batches[0].PrevRevision, last.Revision)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 		if err != nil {
-			return err
+			p.Log.Warn("reading recent events from the history failed; gateways get them from another store", "revision", last.Revision, "err", err)
+			p.Ring.dropThrough(last.At.Index)
+			continue
 		}
 		for _, b := range batches {
 			n := b.Revision - b.PrevRevision
@@ -64,6 +70,17 @@ func (r *Ring) replace(b *buspb.Batch) {
 	if e := &r.mu.entries[r.searchLocked(b.At.Index)]; e.batch.At.Index == b.At.Index {
 		e.batch = b
 	}
+}
+
+// dropThrough removes the batches that end at or before an index.
+func (r *Ring) dropThrough(index uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	cut := r.searchLocked(index + 1)
+	for _, e := range r.mu.entries[:cut] {
+		r.mu.bytes -= e.bytes
+	}
+	r.mu.entries = slices.Delete(r.mu.entries, 0, cut)
 }
 
 // searchLocked returns the position of the first entry that ends at or after an index.

@@ -133,12 +133,18 @@ func TestRingKeepsTheEventsThatAPurgeRemoves(t *testing.T) {
 	}
 }
 
-func TestFollowerIsBehindIfTheHistoryFails(t *testing.T) {
-	r := newMixedRing(100)
-	r.add("q")
+func TestRingDropsOnlyTheBatchesWhoseHistoryFails(t *testing.T) {
+	r := newMixedRing(3)
+	r.add("qeq")
 	r.purged = 1
 	if got, err := r.follow(t, 1); !errors.Is(err, errs.ErrFollowBehind) {
-		t.Errorf("got %v, %v", got, err)
+		t.Errorf("got %v, %v for events that cannot be read", got, err)
+	}
+	r.purged = r.revision
+	r.add("q") // fits in the place of the dropped batch
+	got, err := r.follow(t, 2)
+	if want := []int64{3, 4, 5, 6, 7, 8}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
 	}
 }
 

@@ -124,7 +124,7 @@ func (p *Publisher) publish(ctx context.Context, b *buspb.Batch, o *outage) {
 	}
 }
 
-// Follow sends every batch after the position req.After, and completes it first. Without that position, it begins with firstBatch.
+// Follow sends every batch after the position req.After, never an incomplete one. Without that position, it begins with firstBatch.
 // It compresses batches for a caller that accepts them and is in another process.
 func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingServer[buspb.Batch]) error {
 	ctx := g.Context()
@@ -154,8 +154,8 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 			return errs.ErrFollowBehind
 		}
 		if slices.ContainsFunc(v.batches, incomplete) {
-			if p.Complete(ctx, at, v.batches[len(v.batches)-1].Revision) != nil {
-				return errs.ErrFollowBehind
+			if err := p.Complete(ctx, at, v.batches[len(v.batches)-1].Revision); err != nil {
+				return err
 			}
 			continue
 		}
