@@ -3,6 +3,7 @@ package rowstore
 import (
 	"cmp"
 	"slices"
+	"sync"
 
 	"github.com/quartet-kv/quartet/stored/internal/engine"
 )
@@ -13,14 +14,35 @@ const (
 	batchBytesMax = 1 << 20
 	// batchedRowBytes is the memory of a row in a batch besides its record.
 	batchedRowBytes = 128
+	// batchingMax limits the iterators that read ahead, because their callers may wait for a turn or for a slow client.
+	batchingMax = 4
 )
 
 // Batched is Existing for a caller that reads many values. It reads the records of a batch of rows in the order of their
 // addresses, so that neighboring records share one read of a file. The iterator holds up to batchBytesMax and one more row.
+// While batchingMax such iterators are open, a further one reads one row at a time.
 func (s *Store) Batched(opts engine.IterOptions) engine.Iterator {
-	return s.head.Iterate(func(opts engine.IterOptions) engine.Iterator {
+	release := sync.OnceFunc(func() { s.batching.Add(-1) })
+	if s.batching.Add(1) > batchingMax {
+		release()
+		return s.Existing(opts)
+	}
+	rows := s.head.Iterate(func(opts engine.IterOptions) engine.Iterator {
 		return &batched{iterator: iterator{entries: s.existingCursor(opts)}, limit: batchBytesMin}
 	}, opts)
+	return releasing{rows, release}
+}
+
+// releasing is an iterator that calls release when it is closed.
+type releasing struct {
+	engine.Iterator
+	release func()
+}
+
+// Close implements engine.Iterator.
+func (r releasing) Close() {
+	r.Iterator.Close()
+	r.release()
 }
 
 // batched is an iterator that reads ahead.

@@ -102,6 +102,7 @@ type Store struct {
 	indexMu   sync.RWMutex
 	index     engine.Engine
 	iterators atomic.Int64
+	batching  atomic.Int64 // the open iterators that read ahead
 
 	viewMu sync.Mutex // serializes changes of view
 	view   atomic.Pointer[view]
