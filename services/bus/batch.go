@@ -34,8 +34,8 @@ func withoutRevisions(b *buspb.Batch) *buspb.Batch {
 	}
 }
 
-// mustPull reports whether the events of b were left out by the transport, so that a store may still have them.
-func mustPull(b *buspb.Batch) bool { return b.Pull && b.Omitted == nil }
+// MustPull reports whether the transport or a quiet store has left out the events of b, so that a store may still have them.
+func MustPull(b *buspb.Batch) bool { return b.Pull && b.Omitted == nil }
 
 // from is b as it looks from a position inside it: without the revisions that
 // the position has. The batch itself is shared and stays as it is.

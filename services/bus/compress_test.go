@@ -98,7 +98,7 @@ func TestNoFlippedBitChangesACompressedBatch(t *testing.T) {
 		if err == nil {
 			got, err = Decompress(got)
 		}
-		if err == nil && !mustPull(got) && !proto.Equal(got, want) {
+		if err == nil && !MustPull(got) && !proto.Equal(got, want) {
 			t.Errorf("flipping bit %d gives another batch", bit)
 		}
 	}

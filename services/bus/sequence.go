@@ -244,7 +244,7 @@ func (s *sequence) consider(ctx context.Context, b *buspb.Batch, by source) (met
 		}
 		s.startPull(ctx)
 		return false, nil
-	case mustPull(b):
+	case MustPull(b):
 		s.startPull(ctx)
 		return false, nil
 	}
@@ -314,7 +314,7 @@ func (s *sequence) drain(ctx context.Context) error {
 			switch {
 			case at.Epoch != s.position.At.Epoch || !s.position.At.Before(at) || contradicts(b, s.position.At):
 				s.aheadBytes -= SizeOf(b)
-			case b.PrevIndex <= uint64(s.position.At.Index) && !mustPull(b):
+			case b.PrevIndex <= uint64(s.position.At.Index) && !MustPull(b):
 				if err := s.accept(ctx, b); err != nil {
 					return err
 				}

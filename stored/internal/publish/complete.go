@@ -10,11 +10,8 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/logid"
 )
 
-// incomplete reports whether a batch comes from a quiet store, and still lacks its events.
-func incomplete(b *buspb.Batch) bool { return b.Pull && b.Omitted == nil }
-
 // Complete reads from the history the events of the ring's incomplete batches after an index, up to a revision. If a read
-// fails, the ring drops those batches, so that followers ask another store. Complete fails only if ctx ends.
+// fails, the ring drops those batches and all older ones, so that followers ask another store. Complete fails only if ctx ends.
 func (p *Publisher) Complete(ctx context.Context, after logid.Index, through int64) error {
 	p.completing.Lock()
 	defer p.completing.Unlock()
@@ -56,7 +53,7 @@ func (r *Ring) incompleteRun(after logid.Index, through int64) (run []*buspb.Bat
 		if b.PrevRevision >= through || len(run) == batchesPerLook || (len(run) > 0 && b.PrevRevision != run[len(run)-1].Revision) {
 			break
 		}
-		if incomplete(b) {
+		if bus.MustPull(b) {
 			run = append(run, b)
 		}
 	}

@@ -153,7 +153,7 @@ func (p *Publisher) Follow(req *storepb.FollowRequest, g grpc.ServerStreamingSer
 		if v.behind || !after.IsZero() && v.end.At.GetEpoch() != uint64(after.Epoch) {
 			return errs.ErrFollowBehind
 		}
-		if slices.ContainsFunc(v.batches, incomplete) {
+		if slices.ContainsFunc(v.batches, bus.MustPull) {
 			if err := p.Complete(ctx, at, v.batches[len(v.batches)-1].Revision); err != nil {
 				return err
 			}
