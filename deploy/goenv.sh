@@ -6,3 +6,10 @@
 #   grpcnotrace        omits gRPC's debug pages, whose templates keep the linker from dropping unused methods
 #   -dwarf=false       omits the tables for debuggers; stack traces and profiles do not need them
 export CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -tags=grpcnotrace -gcflags=all=-dwarf=false'
+
+# Pebble's dependency github.com/cockroachdb/swiss reads internals of Go's runtime, so it refuses each Go that its authors
+# have not checked. A newer go command downloads this version, and runs it in its own place.
+newest_go=go1.27.3
+case $(go env GOVERSION) in
+*go1.2[89]* | *go1.[3-9][0-9]*) export GOTOOLCHAIN=$newest_go ;;
+esac
