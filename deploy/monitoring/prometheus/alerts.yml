@@ -259,7 +259,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Operations of the backup {{ $labels.instance }} keep failing"
-          action: Check the backup's log and the space in --temp-dir. Without new bases, a restore has outdated users and the target grows.
+          action: Check the backup's log and the space in --temp-dir. Without new bases, the target grows and a restore takes longer.
       - alert: QuartetBackupGaps
         # increase extrapolates, so two new chains can count as slightly more than 2.
         expr: round(increase(quartet_backup_chains_started_total[6h])) >= 3

@@ -235,7 +235,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a}
             exp_annotations:
               summary: Operations of the backup a keep failing
-              action: Check the backup's log and the space in --temp-dir. Without new bases, a restore has outdated users and the target grows.
+              action: Check the backup's log and the space in --temp-dir. Without new bases, the target grows and a restore takes longer.
       - {eval_time: 220m, alertname: QuartetBackupFailing}
   - name: one backup starts three chains within an hour, and another one starts two
     interval: 1m
