@@ -56,11 +56,13 @@ process serves it at ~--metrics-listen~. The deployment mode determines what an 
 | separate daemons | one daemon | none |
 | ~quartet backup run~, at ~--metrics-listen~ | the backup | none |
 
-Metrics with etcd's names never get additional labels, and the metrics of the whole process (daemon "all") get none either.
+Metrics with etcd's names never get additional labels, and the metrics of the whole process (section "all") get none either.
 If ~quartet up~ has fewer gateways than members, the ~quartet_*~ metrics of the remaining members are distributed over the gateways.
 
 A metric with labels may be absent until the first event that it counts. Every process also serves the standard ~go_*~ and
 ~process_*~ metrics of the Prometheus client library.
+
+Each section lists the metrics of the daemons in its title. A row with two names is one metric under both names.
 `
 
 // TestMetricsReference fails if the reference page does not describe the registered metrics.
@@ -95,29 +97,41 @@ type entry struct {
 }
 
 func referencePage(entries map[string]*entry) string {
+	// Metrics that differ only in their names share a row.
+	type row struct{ daemons, columns string }
+	var rows []row
+	names := map[row][]string{}
+	for _, name := range slices.Sorted(maps.Keys(entries)) {
+		if strings.HasPrefix(name, "go_") || strings.HasPrefix(name, "process_") {
+			continue
+		}
+		e := entries[name]
+		slices.Sort(e.daemons)
+		r := row{strings.Join(e.daemons, " and "), fmt.Sprintf("%s | %s | %s", e.kind, codeList(e.labels), e.help)}
+		if names[r] == nil {
+			rows = append(rows, r)
+		}
+		names[r] = append(names[r], name)
+	}
+	slices.SortStableFunc(rows, func(a, b row) int { return strings.Compare(a.daemons, b.daemons) })
+
 	var page strings.Builder
 	page.WriteString(strings.ReplaceAll(referenceIntro, "~", "`"))
-	for _, section := range []struct {
-		title string
-		names *regexp.Regexp
-	}{
-		{"Metrics with etcd's names", regexp.MustCompile(`^(etcd|grpc|os|promhttp)_`)},
-		{"Quartet's metrics", regexp.MustCompile(`^quartet_`)},
-	} {
-		fmt.Fprintf(&page, "\n## %s\n\n| Name | Type | Labels | Daemon | Description |\n|---|---|---|---|---|\n", section.title)
-		for _, name := range slices.Sorted(maps.Keys(entries)) {
-			if e := entries[name]; section.names.MatchString(name) {
-				var labels []string
-				for _, label := range e.labels {
-					labels = append(labels, "`"+label+"`")
-				}
-				slices.Sort(labels)
-				slices.Sort(e.daemons)
-				fmt.Fprintf(&page, "| `%s` | %s | %s | %s | %s |\n", name, e.kind, strings.Join(labels, ", "), strings.Join(e.daemons, ", "), e.help)
-			}
+	for i, r := range rows {
+		if i == 0 || r.daemons != rows[i-1].daemons {
+			fmt.Fprintf(&page, "\n## %s\n\n| Name | Type | Labels | Description |\n|---|---|---|---|\n", r.daemons)
 		}
+		fmt.Fprintf(&page, "| %s | %s |\n", codeList(names[r]), r.columns)
 	}
 	return page.String()
+}
+
+// codeList formats words as a sorted list of code spans.
+func codeList(words []string) string {
+	if len(words) == 0 {
+		return ""
+	}
+	return "`" + strings.Join(slices.Sorted(slices.Values(words)), "`, `") + "`"
 }
 
 // recorder is a registry that keeps its collectors, because Gather omits vectors without series.
