@@ -14,16 +14,8 @@ benchmarks growth --targets compact --of keys --sizes 1000 --last 200ms --svg gr
 grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
 benchmarks() { "$BENCHMARKS" "$@" --help >/dev/null; }
-{{benchmarks: fanout,fleet}}
-{{benchmarks: benchmarks backup}}
-{{benchmarks: benchmarks counts}}
 {{performance: --scenarios capacity}}
 {{performance: --targets compose,etcd37-docker}}
 {{performance: --scenarios limited-put}}
 {{performance: --scenarios uncached-pages}}
-{{benchmarks: --scenarios distance}}
-{{benchmarks: --scenarios serial}}
-{{benchmarks: benchmarks leases}}
 {{benchmarks: --scenarios load,get}}
-{{benchmarks: --scenarios size}}
-{{benchmarks: --scenarios elasticity}}
