@@ -2,7 +2,7 @@
 // be added or killed at any time.
 //
 // This package holds the configuration, the wiring and Run. wiring.go constructs the components from the internal
-// packages and connects them. README.md lists those packages.
+// packages and connects them.
 //
 // # Lifecycle
 //
