@@ -14,8 +14,8 @@ linters:
     - unused
   exclusions:
     rules:
-      # The file's directive for staticcheck gives the reason.
-      - path: (gatewayd/internal/listener/relay_conn|services/lib/trust/revocations)\.go
+      # The step staticcheck reports deprecated names in all code, and respects the directives that give a reason.
+      - linters: [staticcheck]
         text: SA1019
 formatters:
   enable:

@@ -36,6 +36,7 @@ func readKeyFile(path string) (string, error) {
 func loadRecipients(values []string) (backup.Recipients, error) {
 	var all []age.Recipient
 	for _, value := range values {
+		//lint:ignore SA1019 Existing backups have X25519 keys.
 		keys, err := age.ParseRecipients(strings.NewReader(value))
 		if err != nil {
 			text, err := readKeyFile(value)
@@ -43,6 +44,7 @@ func loadRecipients(values []string) (backup.Recipients, error) {
 				return backup.Recipients{}, fmt.Errorf("give an age public key (age1...) or a file of such keys: %w", err)
 			}
 			// The parser's error quotes the line, which may be a private key.
+			//lint:ignore SA1019 Existing backups have X25519 keys.
 			if keys, err = age.ParseRecipients(strings.NewReader(text)); err != nil {
 				return backup.Recipients{}, fmt.Errorf(`%s must hold one age public key per line; "age-keygen -y" prints the public key of a private key`, value)
 			}

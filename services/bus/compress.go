@@ -62,6 +62,7 @@ func compressInParts(b *buspb.Batch) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+		//lint:ignore SA1019 The last release decodes only S2.
 		block := s2.Encode((*buffer)[size:], plain)
 		surplus += size - size/3 - len(block)
 		if surplus < 0 {

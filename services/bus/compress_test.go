@@ -81,6 +81,7 @@ func TestSenderAndReceiverHaveTheSameLimit(t *testing.T) {
 		t.Error("a batch above the limit was compressed")
 	}
 	data, _ := proto.Marshal(above)
+	//lint:ignore SA1019 The last release decodes only S2.
 	_, err = Decompress(withBlock(s2.Encode(nil, data)))
 	if err == nil {
 		t.Error("a batch above the limit was accepted")
@@ -108,6 +109,7 @@ func TestNoFlippedBitChangesACompressedBatch(t *testing.T) {
 func FuzzDecompress(f *testing.F) {
 	f.Add(Compress(updates(text(2<<10), text(3<<10))).Compressed)
 	f.Add([]byte{0xff, 0xff, 0xff, 0xff, 0x0f})
+	//lint:ignore SA1019 The last release decodes only S2.
 	f.Add(s2.Encode(nil, []byte{10<<3 | 2, 9}))
 	f.Fuzz(func(t *testing.T, block []byte) {
 		b, err := Decompress(withBlock(block))

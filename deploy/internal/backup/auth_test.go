@@ -134,6 +134,7 @@ func testLargeEtcd(t *testing.T, rate int64, reached int) {
 
 func TestChangesOfUsersNeedNoBase(t *testing.T) {
 	simulate(t, func(f *fixture) {
+		//lint:ignore SA1019 Existing backups have X25519 keys.
 		identity, err := age.GenerateX25519Identity()
 		f.must(err)
 		f.identities = Identities{identity}

@@ -14,6 +14,7 @@ import (
 
 // newKey makes the next writer encrypt to a new key, and gives the readers only that key.
 func (f *fixture) newKey() {
+	//lint:ignore SA1019 Existing backups have X25519 keys.
 	id, err := age.GenerateX25519Identity()
 	f.must(err)
 	f.identities = Identities{id}

@@ -19,6 +19,7 @@ func TestPruningDeletesOnlyChainsThatAreContinued(t *testing.T) {
 		f.source.compacted = f.source.revision()
 	}
 	newKey := func(f *fixture) {
+		//lint:ignore SA1019 Existing backups have X25519 keys.
 		identity, err := age.GenerateX25519Identity()
 		f.must(err)
 		f.identities = append(f.identities, identity)

@@ -18,6 +18,7 @@ func TestEncryptedBackupSurvivesAKill(t *testing.T) {
 	tier.Release.Require(t)
 	t.Parallel()
 	f := newFixture(t, harness.Compact)
+	//lint:ignore SA1019 Existing backups have X25519 keys.
 	id, err := age.GenerateX25519Identity()
 	f.must(err)
 	keyFile := filepath.Join(t.TempDir(), "key")

@@ -203,6 +203,7 @@ func backUpHistory(t *testing.T, c *cluster, f fixture, program string, root *cl
 		"backup", "run", "--to=" + backupDir, "--flush-interval=100ms", "--endpoints=" + c.members[0].endpoint, "--user=root:" + password("root"),
 	}}
 	if f.encrypted() {
+		//lint:ignore SA1019 Existing backups have X25519 keys.
 		identity, err := age.GenerateX25519Identity()
 		must(t, err)
 		must(t, os.WriteFile(filepath.Join(c.dir, identityFile), []byte(identity.String()+"\n"), 0o600))

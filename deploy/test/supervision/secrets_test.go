@@ -156,6 +156,7 @@ func TestNoOutputRevealsASecret(t *testing.T) {
 }
 
 func (s *search) writeFiles() {
+	//lint:ignore SA1019 Existing backups have X25519 keys.
 	identity, err := age.GenerateX25519Identity()
 	must(s.t, err)
 	s.write("age", identity.String())

@@ -86,10 +86,13 @@ func (e encoder) append(b, plain []byte) []byte {
 	b = slices.Grow(b, s2.MaxEncodedLen(len(plain)))
 	switch {
 	case e.dict == nil:
+		//lint:ignore SA1019 S2 is the stored format.
 		return append(b, s2.Encode(b[len(b):cap(b)], plain)...)
 	case len(plain) < thoroughBytesMin:
+		//lint:ignore SA1019 S2 is the stored format.
 		return append(b, e.dict.Encode(b[len(b):cap(b)], plain)...)
 	}
+	//lint:ignore SA1019 S2 is the stored format.
 	return append(b, e.dict.EncodeBetter(b[len(b):cap(b)], plain)...)
 }
 

@@ -23,6 +23,7 @@ type packer struct{ compressed []byte }
 func (p *packer) pack(data []byte, next uint64) *storepb.PackedRows {
 	packed := &storepb.PackedRows{Data: data, Next: next}
 	if len(data) <= decompressedBytesMax {
+		//lint:ignore SA1019 The last release decodes only S2.
 		if p.compressed = s2.Encode(p.compressed[:cap(p.compressed)], data); len(p.compressed) < len(data) {
 			packed.Data, packed.Compressed = p.compressed, true
 		}
