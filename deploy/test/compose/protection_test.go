@@ -52,7 +52,7 @@ func (c *composed) requireProtected(service, network string, port int) {
 		c.shell("! " + curl + " https://" + url)
 	}
 	application := "docker run --rm --user=0 --workdir=/app --volume=" + c.dir + ":/app:ro --network=" + c.name + "_" + network +
-		" " + c.image + " etcdctl --endpoints=" + service + ":2379 --cacert ca.crt" + certificate
+		" --env=" + patientLogin + " " + c.image + " etcdctl --endpoints=" + service + ":2379 --cacert ca.crt" + certificate
 	c.run("sh", "-c", application+" --user root:change-me put /hello world")
 	out := c.run("sh", "-c", "! "+application+" get /hello")
 	if !strings.Contains(out, "permission denied") {
