@@ -17,7 +17,6 @@ const (
 	unbumped    = "--bump-revision=0"
 	// historyDepth is the number of earlier revisions that are compared after an unbumped restore.
 	historyDepth = 20
-	gatewayTTL   = 15 // seconds
 	fallbackTTL  = 60 // seconds; a restored lease gets it if its TTL is unknown
 )
 
@@ -111,14 +110,8 @@ func (f *fixture) compareLeases(client *clientv3.Client, versions []version) {
 	all, err := client.Leases(f.ctx)
 	f.must(err)
 	for _, l := range all.Leases {
-		if f.model.leases[l.ID] != nil {
-			continue
-		}
-		// A snapshot of Quartet also holds the lease of each gateway's registration, which soon expires.
-		got, err := client.TimeToLive(f.ctx, l.ID)
-		f.must(err)
-		if got.GrantedTTL > gatewayTTL {
-			f.t.Fatalf("the source never granted lease %x, which has TTL %d", l.ID, got.GrantedTTL)
+		if f.model.leases[l.ID] == nil {
+			f.t.Fatalf("the restored cluster has lease %x, which no client of the source holds", l.ID)
 		}
 	}
 }

@@ -106,24 +106,18 @@ func Plan(s Source, rows *rowstore.Selection) (*Snapshot, error) {
 	return w, w.planLeasesAndAuth(s)
 }
 
-// planLeasesAndAuth keeps the users and roles. The leases may be many, so they are read again later.
+// planLeasesAndAuth keeps the users and roles in memory. There may be many leases, so it only reserves room for them, and
+// a later step reads them again.
 func (w *Snapshot) planLeasesAndAuth(s Source) error {
 	if err := s.each(row.PrefixAuth, w.holdAuth); err != nil {
 		return err
 	}
 	w.steps = append(w.steps, func() error {
-		return s.each(row.PrefixLease, func(r engine.Row) error {
-			value, err := encodeLeaseRow(r)
-			if err != nil {
-				return err
-			}
-			return w.pages.put(bucketLease, r.Key[1:], value)
-		})
+		return s.eachLease(func(key, value []byte) error { return w.pages.put(bucketLease, key, value) })
 	})
-	return s.each(row.PrefixLease, func(r engine.Row) error {
-		value, err := encodeLeaseRow(r)
-		w.pages.reserve(bucketLease, 1, int64(len(r.Key[1:])), int64(len(value)))
-		return err
+	return s.eachLease(func(key, value []byte) error {
+		w.pages.reserve(bucketLease, 1, int64(len(key)), int64(len(value)))
+		return nil
 	})
 }
 
