@@ -196,6 +196,7 @@ func TestRemovedMemberExitsWithZero(t *testing.T) {
 func TestStartsLikeEtcd(t *testing.T) {
 	tier.Etcd.Require(t)
 	binaries := harness.NewBinaries(t.TempDir())
+	binaries.Fetch = true
 	program := func(t *testing.T, kind harness.Kind) string {
 		path, err := binaries.Of(t.Context(), kind)
 		if errors.Is(err, harness.ErrUnavailable) && os.Getenv("CI") != "true" {

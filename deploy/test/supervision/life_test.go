@@ -333,7 +333,9 @@ func TestChecksDuringAMembersLife(t *testing.T) {
 	})
 	t.Run("etcd", func(t *testing.T) {
 		tier.Etcd.Require(t)
-		etcd, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Etcd37)
+		binaries := harness.NewBinaries(t.TempDir())
+		binaries.Fetch = true
+		etcd, err := binaries.Of(t.Context(), harness.Etcd37)
 		must(t, err)
 		walkThroughLife(t, readStages(t, true), etcd)
 	})
