@@ -85,10 +85,16 @@ func (o *operator) restartWithoutStore() {
 	m.kill()
 	hasLeader := func(ctx context.Context) error {
 		st, err := o.status(ctx, m)
-		if err == nil && st.Leader == 0 {
+		if err != nil {
+			return err
+		}
+		// A member names a leader only after it has delivered an entry of that term. If the leader has truncated its log
+		// meanwhile, the member instead holds the leader's snapshot, which waits for the store.
+		holdsSnapshot := st.First > st.Last+1
+		if st.Leader == 0 && !holdsSnapshot {
 			return errors.New("the member knows no leader")
 		}
-		return err
+		return nil
 	}
 	time.Sleep(pick(o.r, o.gap(), storeWaitMax-2*callWithin))
 	ctx, cancel := context.WithTimeout(context.Background(), callWithin)
