@@ -199,34 +199,40 @@ func TestApplication(t *testing.T) {
 	c.set("QUARTET_ROOT_PASSWORD", "change-me")
 	settings, _, _ := strings.Cut(c.blocks("Enable TLS")[0], "\n")
 	c.shell(settings)
+	path := filepath.Join(t.TempDir(), "compose.yaml")
+	directory := filepath.Dir(path) // of the application, in which the guide runs the scripts
 	if strings.HasPrefix(c.compose("version", "--short"), "1.") {
+		directory = root // includeFile is relative to it
 		_, file, _ = strings.Cut(file, "\n")
 		c.program = append(c.program, "-f", includeFile)
 	} else {
 		c.program[slices.Index(c.program, "--env-file")+1] = os.DevNull // only the include names the settings
 	}
-	path := filepath.Join(t.TempDir(), "compose.yaml")
 	c.program = append(c.program, "-f", path)
 	err = os.WriteFile(path, []byte(strings.NewReplacer("my-app", c.image, "quartet/deploy", root+"/deploy", "quartet/.env", c.dir+"/.env").Replace(file)), 0o600)
 	if err != nil {
 		t.Fatal(err)
+	}
+	script := func(name string, args ...string) {
+		flags := c.program[slices.Index(c.program, "--project-name"):]
+		c.run("env", slices.Concat([]string{"--chdir", directory, root + "/deploy/docker/" + name}, args, flags)...)
 	}
 	c.compose("--profile", "quartet-backup", "up", "--detach", "--scale", "app=0")
 	t.Cleanup(func() { c.program = append(c.program, "--profile", "quartet-backup") })
 	c.waitHealthy("quartet-backup")
 	gateway := c.container("quartet-gatewayd")
 	c.set("QUARTET_LOG_LEVEL", "warn")
-	c.run("deploy/docker/upgrade.sh", c.program[slices.Index(c.program, "--project-name"):]...)
+	script("upgrade.sh")
 	if slices.Contains(c.containers("quartet-gatewayd"), gateway) {
 		t.Error("the upgrade has kept the old gateway")
 	}
 	c.set("QUARTET_GATEWAYS", "2")
-	c.run("deploy/docker/apply.sh", c.program[slices.Index(c.program, "--project-name"):]...)
+	script("apply.sh")
 	if len(c.containers("quartet-gatewayd")) != 2 || len(c.containers("app")) > 0 {
 		t.Error("the change has not added a gateway, or has started the application")
 	}
 	c.env = append(c.env, "HOLD_SECONDS=0")
-	c.run("deploy/docker/drill.sh", slices.Concat(allDrills, c.program[slices.Index(c.program, "--project-name"):])...)
+	script("drill.sh", allDrills...)
 	for _, service := range own {
 		command := c.docker("inspect", "--format={{.Config.Cmd}}", c.container(service))
 		if strings.TrimSpace(command) != "[nats --listen=0.0.0.0:2379]" {
