@@ -121,7 +121,7 @@ func (c *contents) readLeases(ctx context.Context, root *clientv3.Client) error 
 			return err
 		}
 		if lease.GrantedTTL < 3600 {
-			continue // a restored snapshot lists the short leases of the former gateways until they expire
+			continue // snapshots of 0.9.0 and older have the short leases of their gateways
 		}
 		slices.SortFunc(lease.Keys, slices.Compare)
 		c.add("lease %x granted=%d over-half-left=%t keys=%q", l.ID, lease.GrantedTTL, lease.TTL > lease.GrantedTTL/2, lease.Keys)
