@@ -15,7 +15,7 @@ import (
 )
 
 // Release is what people call this build.
-var Release = "0.10.0-dev"
+var Release = "0.10.0"
 
 // They are text so that a linker can set them (-X), as tests of upgrades do.
 var (
