@@ -33,7 +33,7 @@ func adaptComposeMember(args []string) error {
 	for name, value := range settings.Variables(os.Environ(), "QUARTET_GATEWAYD_") {
 		// These calls fail only for names and values that no environment can hold.
 		_ = os.Setenv(strings.Replace(name, "QUARTET_GATEWAYD_", "ETCD_", 1), value)
-		_ = os.Unsetenv(name)
+		_ = os.Setenv(name, "") // the member then names this variable in its advice
 	}
 	_ = os.Setenv(metricsVariable, withHealthURL(os.Getenv(metricsVariable)))
 	var flag string // to which the argument belongs

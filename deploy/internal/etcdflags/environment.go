@@ -13,10 +13,25 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
+// ownPrefix begins the variables of the flags that etcd does not have.
+const ownPrefix = "QUARTET_MEMBER_"
+
+// advisedPrefix returns the prefix of the variable with which the operator sets a flag. Compose takes a member's guards
+// from the gateways' variables, and leaves those empty in the member's environment.
+func advisedPrefix(flag string, environ []string) string {
+	const composePrefix = "QUARTET_GATEWAYD_"
+	switch {
+	case isOwn(flag):
+		return ownPrefix
+	case slices.Contains(environ, settings.VariableName(composePrefix, flag)+"="):
+		return composePrefix
+	}
+	return "ETCD_"
+}
+
 // ownEnvironment sets those of Quartet's own flags that are not on the command line from QUARTET_MEMBER_*. It warns of
 // the variables that a member does not read, except ETCD_*, which etcdEnvironment examines.
 func (f *Flags) ownEnvironment(environ []string, origins settings.Origins) (warnings []string, err error) {
-	const prefix = "QUARTET_MEMBER_"
 	own := pflag.NewFlagSet("", pflag.ContinueOnError)
 	var etcdNames []string
 	f.fs.VisitAll(func(set *pflag.Flag) {
@@ -28,7 +43,7 @@ func (f *Flags) ownEnvironment(environ []string, origins settings.Origins) (warn
 	})
 	env := settings.Variables(environ, "")
 	maps.DeleteFunc(env, func(name, _ string) bool { return strings.HasPrefix(name, "ETCD_") })
-	return settings.IgnoredVariables(env, append(settings.VariableNames(own, prefix), etcdNames...)), origins.SetFromVariables(own, prefix, env)
+	return settings.IgnoredVariables(env, append(settings.VariableNames(own, ownPrefix), etcdNames...)), origins.SetFromVariables(own, ownPrefix, env)
 }
 
 // etcdEnvironment sets etcd's flags from ETCD_*. Warnings never show a value, because the variables

@@ -101,6 +101,7 @@ const experimental = "experimental-"
 // The error wraps a *UsageError if a value on the command line is malformed.
 func (f *Flags) Config(environ []string) (Config, error) {
 	c := Config{values: make(map[string]string), Origins: settings.Origins{}}
+	settings.AdviseVariables(f.fs, func(flag string) string { return advisedPrefix(flag, environ) })
 	c.onCommandLine = make(map[string]bool)
 	f.fs.Visit(func(set *pflag.Flag) { c.onCommandLine[set.Name] = true })
 	ownWarnings, err := f.ownEnvironment(environ, c.Origins)

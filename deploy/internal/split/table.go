@@ -13,6 +13,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/services/lib/durable"
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 // TableName is the file in the data directory that lists the processes.
@@ -66,11 +67,7 @@ func writeTable(dir string, rows []Row) error {
 func quote(args []string) string {
 	quoted := make([]string, len(args))
 	for i, a := range args {
-		if a != "" && !strings.ContainsAny(a, " \t\n'\"\\$&|;<>()*?[]#~`{}!") {
-			quoted[i] = a
-			continue
-		}
-		quoted[i] = "'" + strings.ReplaceAll(a, "'", `'\''`) + "'"
+		quoted[i] = keytext.ShellWord(a)
 	}
 	return strings.Join(quoted, " ")
 }

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 // ignored are the entries that file systems, file servers and desktops create in any directory.
@@ -176,7 +178,7 @@ func AdviseRestore(err error, subdir string, restoreFlags ...string) error {
 
 func (e *EtcdError) Error() string {
 	target := e.Dir + ".quartet"
-	args := append([]string{quote(etcdDB(e.Dir)), "--skip-hash-check", "--data-dir", quote(target)}, e.RestoreFlags...)
+	args := append([]string{keytext.ShellWord(etcdDB(e.Dir)), "--skip-hash-check", "--data-dir", keytext.ShellWord(target)}, e.RestoreFlags...)
 	return fmt.Sprintf(`%s is a data directory of etcd, which this command cannot use in place.
 "quartet member" can, if it finds etcd's WAL in member/wal or at --wal-dir.
 If a restore by etcd's tools has failed here, move the directory away and repeat that restore.
@@ -185,13 +187,5 @@ Otherwise stop etcd and copy its data to a new directory on a persistent disk:
 Then start with --data-dir %s.
 For a cluster, restore the same file on every member. If etcd was killed, the file may lack the
 last writes; in that case start etcd again and restore the output of "etcdctl snapshot save".`,
-		e.Dir, strings.Join(args, " "), quote(filepath.Join(target, e.Subdir)))
-}
-
-// quote makes a path one word for a POSIX shell.
-func quote(path string) string {
-	if !strings.ContainsAny(path, " \t\n'\"\\$&|;<>()*?[]#~`{}!") {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+		e.Dir, strings.Join(args, " "), keytext.ShellWord(filepath.Join(target, e.Subdir)))
 }

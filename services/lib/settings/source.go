@@ -46,6 +46,7 @@ func New(command string, fs *pflag.FlagSet) *Source {
 // of its value. With --print-config it writes the configuration to out, followed by the warnings as comments, and done
 // is true. Otherwise the caller must call LogWarnings. The checks do not run if a flag has an unusable password.
 func (s *Source) Load(out io.Writer, checks ...func() error) (done bool, err error) {
+	AdviseVariables(s.fs, func(string) string { return "QUARTET_" + s.command + "_" })
 	err = s.from.SetFromVariables(s.fs, "QUARTET_"+s.command+"_", Variables(os.Environ(), "QUARTET_"))
 	if s.file != "" {
 		err = errors.Join(err, s.fromFile())
