@@ -9,7 +9,6 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
-	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 func inherited(own Config, published map[string]string) Config {
@@ -63,17 +62,6 @@ func TestWarningsNameTheVariableOfThePassword(t *testing.T) {
 		got := Config{Member: member, RootPassword: "a"}.initialPassword().Source
 		if got != want {
 			t.Errorf("the source is %q, want %s", got, want)
-		}
-	}
-}
-
-func TestWildcardOriginIsInheritedOnlyIfItIsNoDefault(t *testing.T) {
-	for protocol, want := range map[uint32]string{version.TokenKeyReplace: "", version.Protocol(): "*"} {
-		g := &Gatewayd{config: DefaultConfig(), log: slog.New(slog.DiscardHandler)}
-		member := cluster.Member{Member: &consensuspb.Member{Protocol: protocol}, Status: &consensuspb.Status{ClientSettings: map[string]string{"cors": "*"}}}
-		got := g.inheritFrom(cluster.View{Members: []cluster.Member{member}}).settings()["cors"]
-		if got != want {
-			t.Errorf("protocol %d: --cors is %q", protocol, got)
 		}
 	}
 }

@@ -58,7 +58,7 @@ func TestDisarmedAlarmStaysOffUntilAWriteIsRefused(t *testing.T) {
 			"put":   func() error { _, err := idle.Put(ctx, "k", "v"); return err },
 			"txn":   func() error { _, err := idle.Txn(ctx).Else(clientv3.OpPut("k", "v")).Commit(); return err },
 			"grant": func() error { _, err := idle.Grant(ctx, 60); return err },
-			"txn with a negative revision": func() error { // the gateway proposes it as TXN_V2
+			"txn with a negative revision": func() error { // the gateway proposes it as TXN_V3
 				_, err := idle.Txn(ctx).Then(clientv3.OpPut("k", "v"), clientv3.OpGet("k", clientv3.WithRev(-1))).Commit()
 				return err
 			},

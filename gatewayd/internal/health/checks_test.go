@@ -3,6 +3,7 @@ package health
 import (
 	"context"
 	"fmt"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/lib/inproc"
 	"github.com/quartet-kv/quartet/services/lib/logid"
-	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
 // learner is a consensusd whose Raft role is learner.
@@ -48,37 +48,43 @@ func TestMemberIsNotCaughtUpBeforeItVotes(t *testing.T) {
 	}
 }
 
-// stalledLeader is the consensusd of a cluster with one member and no store. With the protocol 0 it acts like release
-// 0.9.0, whose stream lacks the stall. Its reasons say which way they have taken.
-type stalledLeader struct {
+// stalledMember is the consensusd of a cluster with two members and no store, whose leader is member 1. Its reasons say
+// which way they have taken.
+type stalledMember struct {
 	consensuspb.UnimplementedConsensusServer
-	protocol uint32
+	id          uint64
+	role        consensuspb.Status_Role
+	streamFails bool
 }
 
-func (l stalledLeader) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Consensus_ObserveServer) error {
-	status := &consensuspb.Status{
-		ClusterId: 1, MemberId: 1, Epoch: 1, Term: 1, Leader: 1, Role: consensuspb.Status_LEADER, Protocol: l.protocol,
-		Members: []*consensuspb.Member{{Id: 1, Name: "m1", ConsensusAddress: "c1"}},
+func (m stalledMember) Observe(_ *consensuspb.ObserveRequest, stream consensuspb.Consensus_ObserveServer) error {
+	if m.streamFails {
+		return io.ErrUnexpectedEOF
 	}
-	if l.protocol != 0 {
-		status.WriteStall = "streamed"
-	}
-	err := stream.Send(status)
+	err := stream.Send(&consensuspb.Status{
+		ClusterId: 1, MemberId: m.id, Epoch: 1, Term: 1, Leader: 1, Role: m.role, WriteStall: "streamed",
+		Members: []*consensuspb.Member{{Id: 1, Name: "m1", ConsensusAddress: "c1"}, {Id: 2, Name: "m2", ConsensusAddress: "c2"}},
+	})
 	<-stream.Context().Done()
 	return err
 }
 
-func (stalledLeader) GetStatus(context.Context, *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
+func (stalledMember) GetStatus(context.Context, *consensuspb.GetStatusRequest) (*consensuspb.Status, error) {
 	return &consensuspb.Status{WriteStall: "requested"}, nil
 }
 
 // checksOf returns the Checks of a gateway that is bound to the leader. It must be called in a bubble of synctest.
-func checksOf(t *testing.T, leader stalledLeader) *Checks {
+func checksOf(t *testing.T, leaderStreamFails bool) *Checks {
 	fabric := inproc.NewFabric()
-	server := fabric.Server("c1")
-	t.Cleanup(server.Stop)
-	consensuspb.RegisterConsensusServer(server, leader)
-	directory := cluster.New(cluster.Config{Seeds: []string{"c1"}, Dialer: fabric})
+	for address, member := range map[string]stalledMember{
+		"c1": {id: 1, role: consensuspb.Status_LEADER, streamFails: leaderStreamFails},
+		"c2": {id: 2, role: consensuspb.Status_FOLLOWER},
+	} {
+		server := fabric.Server(address)
+		t.Cleanup(server.Stop)
+		consensuspb.RegisterConsensusServer(server, member)
+	}
+	directory := cluster.New(cluster.Config{Seeds: []string{"c1", "c2"}, Dialer: fabric})
 	go directory.Run(t.Context())
 	synctest.Wait()
 	return &Checks{
@@ -87,12 +93,12 @@ func checksOf(t *testing.T, leader stalledLeader) *Checks {
 	}
 }
 
-func TestStallIsRequestedOnlyFromALeaderThatDoesNotStreamIt(t *testing.T) {
-	for protocol, want := range map[uint32]string{0: "requested", version.Protocol(): "streamed"} {
+func TestStallIsRequestedOnlyIfTheStreamIsBroken(t *testing.T) {
+	for broken, want := range map[bool]string{true: "requested", false: "streamed"} {
 		synctest.Test(t, func(t *testing.T) {
-			got := checksOf(t, stalledLeader{protocol: protocol}).WriteStall(t.Context())
+			got := checksOf(t, broken).WriteStall(t.Context())
 			if got != want {
-				t.Errorf("the stall of a leader with the protocol %d is %q, want %q", protocol, got, want)
+				t.Errorf("the stall is %q, want %q", got, want)
 			}
 		})
 	}
@@ -100,7 +106,7 @@ func TestStallIsRequestedOnlyFromALeaderThatDoesNotStreamIt(t *testing.T) {
 
 func TestOnlyAReadAtItsOwnStoreProvesThatAMemberHasCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		checks := checksOf(t, stalledLeader{})
+		checks := checksOf(t, false)
 		for member, proves := range map[uint64]bool{1: true, 2: false} {
 			err := checks.CaughtUp(t.Context(), rpc.Reached{At: logid.ID{Index: 1}, Member: member})
 			if (err == nil) != proves {

@@ -52,7 +52,7 @@ func TestRequestUnderAnOutdatedCopyIsServedOnceOrRefused(t *testing.T) {
 	}
 	const emptyNestedTxnBytes = 4
 	g.propose = func(ctx context.Context, kind logpb.Command_Kind, body []byte) (*storepb.Outcome, error) {
-		namesKey := kind != logpb.Command_TXN_V2 || len(body) > emptyNestedTxnBytes
+		namesKey := kind != logpb.Command_TXN_V3 || len(body) > emptyNestedTxnBytes
 		return &storepb.Outcome{}, serve(auth.CallerOf(ctx, auth.Anonymous).Revision, namesKey)
 	}
 	g.read = func(r *storepb.ReadRequest, _ store.Floor) (store.Result, error) {

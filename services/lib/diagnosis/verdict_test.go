@@ -42,7 +42,7 @@ func TestVerdictOnEachState(t *testing.T) {
 	}{
 		"past repair":     {func(c *overview) { c.Members[1].Repairs = []string{"repaired its store"} }, healthy, "healthy"},
 		"scrub":           {func(c *overview) { c.Members[1].Scrubbing = true }, healthy, "healthy"},
-		"mixed releases":  {func(c *overview) { c.Members[1].Release = "0.9.0" }, healthy, "healthy"},
+		"mixed releases":  {func(c *overview) { c.Members[1].Release = "0.10.0" }, healthy, "healthy"},
 		"ready learner":   {func(c *overview) { c.Members[1].Role = diagnosis.RoleLearner }, healthy, "ready to be promoted"},
 		"busy store":      {func(c *overview) { c.Members[1].Behind = diagnosis.LagMax }, healthy, "healthy"},
 		"busy log":        {func(c *overview) { c.Members[1].Commit -= diagnosis.LagMax }, healthy, "healthy"},

@@ -10,7 +10,7 @@ import (
 )
 
 func TestCheckMember(t *testing.T) {
-	const old, supported, unknown = 4, 5, 0
+	const old, supported, unknown = 5, 6, 0
 	for name, c := range map[string]struct {
 		stated uint32   // by the sender, which is member 1
 		rows   []uint32 // of the members 1, 2 and so on
@@ -50,8 +50,8 @@ func TestRefusalNamesTheSender(t *testing.T) {
 
 func TestReleaseTooOld(t *testing.T) {
 	for release, want := range map[string]bool{
-		"0.1.0": true, "0.6.0-dev": true, "0.8.0": true,
-		"0.9.0-dev": false, "0.9.0": false, "0.10.0": false, "1.0.0": false, version.Release: false, "": false, "custom": false,
+		"0.1.0": true, "0.6.0-dev": true, "0.9.0": true,
+		"0.10.0-dev": false, "0.10.0": false, "1.0.0": false, version.Release: false, "": false, "custom": false,
 	} {
 		if got := version.ReleaseTooOld(release); got != want {
 			t.Errorf("%q: got %t", release, got)
