@@ -74,7 +74,7 @@ func TestWebPagesAndRemovedGuard(t *testing.T) {
 	tier.Long.Require(t)
 	c := newComposed(t)
 	curl := "curl --silent --fail --noproxy '*' "
-	page := curl + "--header 'Origin: https://app.example' http://" + c.addr(balancerPort) + "/version"
+	page := curl + "--header 'Origin: https://app.example' --data {} http://" + c.addr(balancerPort) + "/v3/auth/status"
 	console := func(host string) string {
 		return curl + "--header 'Accept-Language: en' --header 'Host: " + host + "' http://" + c.addr(consolePort) + "/api/tree"
 	}

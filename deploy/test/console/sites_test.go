@@ -20,7 +20,7 @@ const tryAPI = `(async api => {
 	const worked = [], key = btoa('secret')
 	const note = (name, attempt) => attempt.then(ok => ok && worked.push(name), () => {})
 	await note('read', fetch(api + '/v3/kv/range', { method: 'POST', body: JSON.stringify({ key }) }).then(r => r.ok))
-	await note('metrics', fetch(api + '/metrics', { headers: { 'Accept-Language': '', 'User-Agent': 'curl' } }).then(r => r.ok))
+	await note('profiles', fetch(api + '/debug/pprof/', { headers: { 'Accept-Language': '', 'User-Agent': 'curl' } }).then(r => r.ok))
 	await note('watch', new Promise((resolve, reject) =>
 		Object.assign(new WebSocket(api.replace('http', 'ws') + '/v3/watch'), { onopen: resolve, onerror: reject })))
 	await note('', fetch(api + '/v3/kv/deleterange', { method: 'POST', mode: 'no-cors', body: JSON.stringify({ key }) }).then(() => false))
@@ -40,7 +40,7 @@ func TestOtherSitesGetNothing(t *testing.T) {
 	p.must(port, err)
 	console := "http://" + ports.Loopback(port)
 	cluster, err := harness.Start(p.ctx, harness.Options{
-		Kind: harness.Compact, Members: 1, Binaries: harness.NewBinaries(t.TempDir()), Args: []string{"--console-listen=" + console},
+		Kind: harness.Compact, Members: 1, Binaries: harness.NewBinaries(t.TempDir()), Args: []string{"--console-listen=" + console, "--enable-pprof"},
 	})
 	p.must(cluster, err)
 	t.Cleanup(func() { cluster.Close() })
@@ -62,12 +62,14 @@ func TestOtherSitesGetNothing(t *testing.T) {
 			t.Errorf("%s at %s: deleted is %t", site, target, deleted)
 		}
 	}
-	const everything = "read,metrics,watch"
+	const everything = "read,profiles,watch"
 	try(foreign, api, "")
 	try(rebound(foreign), api, "")
-	try(rebound(api)+"/version", rebound(api), "") // the refusal stands for the site's page from before the rebinding
+	try(rebound(api)+"/version", rebound(api), "") // the version stands for the site's page from before the rebinding
 	p.do(chromedp.Navigate(rebound(console) + "/api/key?key=secret"))
 	p.sees("body", "--host-whitelist")
+	p.do(chromedp.Navigate(rebound(console)))
+	p.sees("main", "--host-whitelist")
 
 	p.must(nil, cluster.Terminate(p.ctx, "m1"))
 	p.must(nil, cluster.RestartWith("m1", "--cors="+listed, "--host-whitelist=*,"+reboundName))

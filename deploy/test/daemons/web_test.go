@@ -168,7 +168,7 @@ func TestSeparateHTTPListener(t *testing.T) {
 		allowed      string
 	}{
 		{"ours", "http://here", http.StatusOK, "http://here"},
-		{"ours", "http://there", http.StatusForbidden, ""},
+		{"ours", "http://there", http.StatusOK, ""},
 		{"theirs", "", http.StatusMisdirectedRequest, ""},
 	} {
 		req, err := http.NewRequestWithContext(testContext(t), http.MethodGet, "http://"+c.host+"/health", nil)

@@ -7,7 +7,6 @@
 package browser
 
 import (
-	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -34,20 +33,14 @@ func Hostname(r *http.Request) string { return hostname(r.Host) }
 
 func hostname(host string) string { return strings.ToLower((&url.URL{Host: host}).Hostname()) }
 
-// RefuseHost responds to a request whose host is not trusted.
-func RefuseHost(w http.ResponseWriter, r *http.Request) {
-	message := fmt.Sprintf("the name %q is unknown here, so it may belong to another web site; use an IP address, localhost or TLS, "+
-		"or append the name to --host-whitelist, as in %q", Hostname(r), "*,"+Hostname(r))
-	http.Error(w, message, http.StatusMisdirectedRequest)
-}
-
 // Sent reports whether a browser may have sent a request. It relies on headers that a page cannot remove.
 func Sent(r *http.Request) bool {
 	_, hasLanguage := r.Header["Accept-Language"]
+	origin := r.Header.Get("Origin")
 	switch {
-	case websocket.IsWebSocketUpgrade(r): // libraries send Origin too, but a page cannot set User-Agent here
-		return r.Header.Get("Origin") != "" && strings.HasPrefix(r.UserAgent(), "Mozilla/")
-	case r.Header.Get("Origin") != "":
+	case websocket.IsWebSocketUpgrade(r): // a page can set no header here
+		return origin != "" && (hasLanguage || strings.HasPrefix(r.UserAgent(), "Mozilla/") || !isLibraryOrigin(origin, r))
+	case origin != "":
 		return true
 	case r.Method != http.MethodGet && r.Method != http.MethodHead: // a browser sends Origin with all other methods
 		return false
@@ -56,31 +49,23 @@ func Sent(r *http.Request) bool {
 	return hasLanguage && r.Header.Get("Sec-Fetch-Mode") == ""
 }
 
+// isLibraryOrigin reports whether an origin is one that WebSocket libraries make up: their target in any spelling, or
+// the local machine.
+func isLibraryOrigin(origin string, r *http.Request) bool {
+	u, err := url.Parse(origin)
+	if err == nil && u.Host != "" {
+		origin = u.Host
+	}
+	return slices.Contains([]string{Hostname(r), "localhost", "127.0.0.1"}, hostname(origin))
+}
+
 var protection = http.NewCrossOriginProtection()
 
 // CrossOrigin reports whether a script or a form of another origin has made a request. A link on such a page does not count.
 func CrossOrigin(r *http.Request) bool {
-	origin := r.Header.Get("Origin")
-	if origin == "" {
+	if r.Header.Get("Origin") == "" {
 		return protection.Check(r) != nil
 	}
-	if !Sent(r) { // a WebSocket library may spell its target with another case, scheme or port
-		u, err := url.Parse(origin)
-		if origin == r.Host || (err == nil && strings.EqualFold(u.Hostname(), Hostname(r))) {
-			return false
-		}
-	}
 	// net/http passes every GET, but a WebSocket begins with one.
-	return protection.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil
-}
-
-// RefuseOrigin responds to a request from another origin. Any site can hide behind the origin "null", so the response
-// does not suggest to allow that one.
-func RefuseOrigin(w http.ResponseWriter, r *http.Request) {
-	origin := r.Header.Get("Origin")
-	remedy := fmt.Sprintf("allow this one with --cors=%q", origin)
-	if origin == "null" || origin == "" {
-		remedy = "serve the page over HTTP instead of from a file, and add its origin to --cors"
-	}
-	http.Error(w, "requests from other web sites are refused; "+remedy, http.StatusForbidden)
+	return Sent(r) && protection.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil
 }

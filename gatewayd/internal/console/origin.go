@@ -7,12 +7,14 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/browser"
 )
 
-// underOwnName returns a handler that refuses DNS rebinding. A GET reveals keys here, so the console does not rely on
-// recognizing a browser if a site can register the name. A name without a dot, as of a container, works for other programs.
+// underOwnName returns a handler that refuses DNS rebinding under /api. The page's files have no keys, and the page shows
+// the refusal. A GET reveals keys here, so the console does not rely on recognizing a browser if a site can register the
+// name. A name without a dot, as of a container, works for other programs.
 func (c *Console) underOwnName(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !c.Hosts.Trust(r) && (browser.Sent(r) || strings.Contains(browser.Hostname(r), ".")) {
-			browser.RefuseHost(w, r)
+		name := browser.Hostname(r)
+		if strings.HasPrefix(r.URL.Path, "/api/") && !c.Hosts.Trust(r) && (browser.Sent(r) || strings.Contains(name, ".")) {
+			c.refusals.Host(w, r, name)
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -20,10 +22,10 @@ func (c *Console) underOwnName(next http.Handler) http.Handler {
 }
 
 // fromOwnPage returns a handler that passes only the requests of the console's own page to next.
-func fromOwnPage(next http.HandlerFunc) http.HandlerFunc {
+func (c *Console) fromOwnPage(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !sameOrigin(r) {
-			http.Error(w, "the console accepts writes only from its own page", http.StatusForbidden)
+			c.refusals.ConsoleWrite(w, r)
 			return
 		}
 		next(w, r)

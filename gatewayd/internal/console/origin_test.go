@@ -32,3 +32,11 @@ func TestReadsNeedANameThatNoOtherSiteControls(t *testing.T) {
 		}
 	}
 }
+
+func TestPageIsServedUnderAnyName(t *testing.T) {
+	w := httptest.NewRecorder()
+	New(writable, Deps{}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://other.example/", nil))
+	if w.Code != http.StatusOK {
+		t.Errorf("got %d", w.Code)
+	}
+}

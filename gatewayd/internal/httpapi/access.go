@@ -1,7 +1,6 @@
 package httpapi
 
 import (
-	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -14,17 +13,23 @@ import (
 type access struct {
 	config     Config
 	namesUsers func() bool
+	refusals   *browser.Refusals
 	next       http.Handler
 }
 
-// ServeHTTP makes etcd's checks. Unlike etcd, it also refuses every web page that --cors does not list.
+func newAccess(c Config, namesUsers func() bool, next http.Handler) *access {
+	return &access{config: c, namesUsers: namesUsers, refusals: browser.NewRefusals(c.Log, c.HostWhitelist), next: next}
+}
+
+// ServeHTTP makes etcd's checks. Unlike etcd, it also keeps every web page that --cors does not list from the
+// routes that have keys or change something.
 func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {
 		r.URL.Path = "/v3/" + rest
 	}
 	if r.TLS == nil {
 		if host := hostname(r.Host); !allowed(a.config.HostWhitelist, host) {
-			http.Error(w, rebindingText(host), http.StatusMisdirectedRequest)
+			a.refusals.Host(w, r, host)
 			return
 		}
 	} else if strings.HasPrefix(r.URL.Path, "/v3/") && a.namesUsers() && hasCommonName(r) {
@@ -36,11 +41,13 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		allowOrigin(w, "*")
 	case origin != "" && listsOrigin(a.config.CORS, origin):
 		allowOrigin(w, origin)
+	case !strings.HasPrefix(r.URL.Path, "/v3/") && !strings.HasPrefix(r.URL.Path, "/debug/pprof/"):
+		// The other routes are for monitoring, whose programs may look like a browser.
 	case browser.CrossOrigin(r):
-		browser.RefuseOrigin(w, r)
+		a.refusals.Origin(w, r, a.config.CORS)
 		return
 	case browser.Sent(r) && !a.config.Hosts.Trust(r):
-		browser.RefuseHost(w, r)
+		a.refusals.Host(w, r, browser.Hostname(r))
 		return
 	}
 	if r.Method == http.MethodOptions {
@@ -79,17 +86,4 @@ func hasCommonName(r *http.Request) bool {
 		}
 	}
 	return false
-}
-
-func rebindingText(host string) string {
-	return fmt.Sprintf(`
-etcd received your request, but the Host header was unrecognized.
-
-To fix this, choose one of the following options:
-- Enable TLS, then any HTTPS request will be allowed.
-- Add the hostname you want to use to the whitelist in settings.
-  - e.g. etcd --host-whitelist %q
-
-This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-2018-5702).
-`, host)
 }

@@ -29,5 +29,5 @@ func NewStandby(c Config, metrics http.Handler, reason func() string) http.Handl
 		w.Header().Set(WaitingHeader, "true")
 		http.Error(w, reason(), http.StatusServiceUnavailable)
 	})
-	return &access{config: c, namesUsers: func() bool { return false }, next: mux}
+	return newAccess(c, func() bool { return false }, mux)
 }

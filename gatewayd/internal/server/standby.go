@@ -35,7 +35,7 @@ const (
 // time, so their clients use other endpoints.
 type Standby struct {
 	Listeners *Listeners
-	// Access needs CORS, HostWhitelist and Hosts.
+	// Access needs CORS, HostWhitelist, Hosts and Log.
 	Access   httpapi.Config
 	Gatherer prometheus.Gatherer
 }
