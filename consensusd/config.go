@@ -162,6 +162,9 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.SegmentBytes, "segment-bytes", "size of one segment file of the Raft log, in bytes")
 	fs.Uint32Var(&c.LeaderPriority, "leader-priority", c.LeaderPriority, "the leadership moves to the healthy, caught-up voter with the highest priority; 0 is the lowest")
 	fs.DurationVar(&c.DiskStallMax, "disk-stall-max", c.DiskStallMax, "duration of one log write after which the leader transfers leadership to a member with a working disk")
+	settings.Address.Mark(fs, "member")
+	settings.Opaque.Mark(fs, "cluster-token")
+	settings.EmptyVariable.Mark(fs, "cluster-token") // a member with another token cannot join its cluster
 }
 
 // Validate reports every violation at once.

@@ -231,6 +231,13 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.CacheBytes, "cache-bytes", "memory for the cache of keys, which serves reads without a store; 0 disables the cache; -1 selects a share of --memory-budget")
 	fs.StringSliceVar(&c.CachePrefixes, "cache-prefixes", c.CachePrefixes, "key prefixes to cache; empty caches all keys")
 	fs.DurationVar(&c.StalenessMax, "max-staleness", c.StalenessMax, "age up to which a gateway that reaches no member serves serializable reads from its cache, and keeps all watches open; 0 makes such reads fail")
+	settings.Address.Mark(fs, "client-listen", "client-http-listen", "listen-metrics-urls", "console-listen", "advertise-client-urls")
+	settings.DaemonAddress.Mark(fs, "consensus")
+	settings.BusAddress.Mark(fs, "nats")
+	settings.Opaque.Mark(fs, "auth-token")
+	settings.Milliseconds.Mark(fs, "election-timeout")
+	settings.ContentVariable.Mark(fs, "root-password-file")
+	settings.Variable.Set(fs, "initial-keys", "QUARTET_INITIAL_KEYS") // the name in Compose
 }
 
 // RequestBytesCeiling is the largest valid RequestBytesMax. A command must fit in a message between daemons.

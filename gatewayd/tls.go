@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
@@ -44,6 +45,7 @@ func (t *TLS) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&t.CipherSuites, "cipher-suites", t.CipherSuites, "comma-separated cipher suites allowed with TLS 1.2; empty uses Go's defaults")
 	fs.StringVar(&t.MinVersion, "tls-min-version", t.MinVersion, "minimum TLS version: TLS1.2 or TLS1.3")
 	fs.StringVar(&t.MaxVersion, "tls-max-version", t.MaxVersion, "maximum TLS version: TLS1.2 or TLS1.3; empty uses Go's default")
+	settings.Capitals.Mark(fs, "tls-min-version", "tls-max-version")
 }
 
 // Validate parses the cipher suites and versions, and reports all invalid settings.

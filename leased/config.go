@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/leased/internal/autocompact"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // Config of a leased.
@@ -63,6 +64,9 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.AutoCompactionMode, "auto-compaction-mode", c.AutoCompactionMode, "how to interpret --auto-compaction-retention: periodic or revision")
 	fs.StringVar(&c.AutoCompactionRetention, "auto-compaction-retention", c.AutoCompactionRetention, "history that automatic compaction keeps: hours or a duration such as 30m in periodic mode, a number of revisions in revision mode; 0 disables automatic compaction")
 	fs.DurationVar(&c.CheckpointInterval, "checkpoint-interval", c.CheckpointInterval, "interval between checkpoints of remaining TTLs; bounds how much a failover can extend a lease")
+	settings.DaemonAddress.Mark(fs, "consensus", "store", "seed")
+	settings.Milliseconds.Mark(fs, "grace")
+	settings.Caseless.Mark(fs, "auto-compaction-mode")
 }
 
 // Validate reports every violation at once.

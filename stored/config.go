@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/services/lib/budget"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
 )
 
@@ -141,6 +142,9 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	budget.SizeVar(fs, &c.QuotaBytes, "quota-bytes", "raise the NOSPACE alarm when the keys, values and their history exceed this many bytes; 0 disables the quota")
 	budget.SizeVar(fs, &c.DiskReserveBytes, "disk-reserve-bytes", "raise the NOSPACE alarm when the free disk space falls below this many bytes; 0 disables the check")
 	fs.BoolVar(&c.KeepAlarm, "keep-alarm", c.KeepAlarm, "keep a NOSPACE alarm raised until it is disarmed, as etcd does; by default the store clears it when space is available again")
+	settings.Caseless.Mark(fs, "engine-profile")
+	settings.DaemonAddress.Mark(fs, "member-consensus")
+	settings.BusAddress.Mark(fs, "nats")
 }
 
 // AddEngineFlags adds the flags for Config.Engine and Config.EngineOptions.
@@ -148,6 +152,8 @@ func AddEngineFlags(fs *pflag.FlagSet, engine *string, options *[]string) {
 	fs.Var(&engineFlag{name: engine}, "engine", "storage engine of the index: "+strings.Join(datadir.DurableEngines(), ", ")+
 		", or memory (loses all data at a stop); a store with another durable engine converts its index; empty keeps an earlier --engine or else the store's engine, and is badger for a new store")
 	fs.StringSliceVar(options, "engine-option", *options, "option of the storage engine, as NAME=VALUE; repeat the flag or use commas for several options")
+	settings.Caseless.Mark(fs, "engine")
+	settings.Overridable.Mark(fs, "engine")
 }
 
 // Validate reports every violation at once.

@@ -103,7 +103,7 @@ warns of missing files. It reads no base and no changes; "quartet backup verify"
 		},
 	}
 	addBackupFrom(cmd, &from)
-	cmd.Flags().StringVarP(&format, "write-out", "w", "table", "output format: table or json")
+	addFormatFlag(cmd, &format)
 	return cmd
 }
 

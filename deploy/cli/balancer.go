@@ -23,6 +23,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/balancer"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
@@ -77,6 +78,9 @@ The program also runs this command if it is invoked as "etcd gateway start".`,
 	fs.BoolVar(&config.HealthCheck, "health-check", false, "call a server's gRPC health service, without TLS, before each connection, and prefer the healthy servers"+ownFlagSuffix)
 	fs.StringVar(&config.ConsoleListen, "console-listen", "", "host:port whose connections go to the same port at one of the servers, for the console; empty disables it"+ownFlagSuffix)
 	fs.StringVar(&config.HealthListen, "health-listen", "", "like --console-listen, for the port of the servers' --listen-metrics-urls, which --health-check then uses; for servers with TLS"+ownFlagSuffix)
+	settings.Address.Mark(fs, "endpoints", "listen-addr", "console-listen", "health-listen")
+	settings.Needs.Set(fs, "discovery-srv-name", "discovery-srv")
+	settings.Needs.Set(fs, "insecure-discovery", "discovery-srv")
 	logs.AddFlags(fs, "info")
 	return cmd
 }

@@ -16,6 +16,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
@@ -44,6 +45,7 @@ func addClientFlags(fs *pflag.FlagSet) *clientFlags {
 	f := &clientFlags{}
 	fs.StringSliceVar(&f.endpoints, "endpoints", []string{defaultEndpoint}, "comma-separated client addresses of the cluster")
 	_ = fs.SetAnnotation("endpoints", hasDefaultEndpoint, []string{defaultEndpoint}) // the flag exists
+	settings.Address.Mark(fs, "endpoints")
 	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "CA certificates that the server's certificate is verified against")
 	fs.StringVar(&f.tls.CertFile, "cert", "", "client certificate for TLS")
 	fs.StringVar(&f.tls.KeyFile, "key", "", "private key of --cert")

@@ -40,6 +40,12 @@ func acceptSpellings(cmd *cobra.Command) {
 	}
 }
 
+// addFormatFlag adds --write-out to a command that prints a table or JSON.
+func addFormatFlag(cmd *cobra.Command, format *string) {
+	cmd.Flags().StringVarP(format, "write-out", "w", "table", "output format: table or json")
+	settings.Caseless.Mark(cmd.Flags(), "write-out")
+}
+
 func versionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",

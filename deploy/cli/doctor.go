@@ -12,6 +12,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // finding is what one check of the doctor came to.
@@ -75,7 +76,8 @@ status is 1 if any check fails.`,
 	flags = addClientFlags(cmd.Flags())
 	cmd.Flags().StringVar(&dir, "data-dir", dir, "writable directory on the disk that holds the member's data")
 	cmd.Flags().DurationVar(&heartbeat, "heartbeat-interval", heartbeat, "the cluster's heartbeat interval, in milliseconds or with a unit; fsync latency is checked against it")
-	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
+	settings.Milliseconds.Mark(cmd.Flags(), "heartbeat-interval")
+	addFormatFlag(cmd, &format)
 	return acceptEndpoints(cmd)
 }
 

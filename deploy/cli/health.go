@@ -24,6 +24,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
@@ -67,6 +68,7 @@ The exit status is 0 if the server is serving, and 1 otherwise.`,
 	cmd.Flags().StringVar(&files.TrustedCAFile, "tls-ca", "", "CA certificates that the daemon's certificate is verified against")
 	cmd.Flags().StringVar(&successFile, "success-file", "", "file that is created after a successful check and removed after a failed one; empty disables --pause")
 	cmd.Flags().DurationVar(&pause, "pause", pause, "time to wait before the check if --success-file exists, which makes frequent checks of a healthy container cheap")
+	settings.Needs.Set(cmd.Flags(), "pause", "success-file")
 	return cmd
 }
 

@@ -14,14 +14,6 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
-// noteRepeatedFlags applies settings.NoteRepeatedFlags to the command that args name.
-func noteRepeatedFlags(root *cobra.Command, args []string) {
-	cmd, rest, err := root.Find(args)
-	if err == nil {
-		settings.NoteRepeatedFlags(cmd.Flags(), rest)
-	}
-}
-
 // warnOfIgnoredInput names the flags and variables that have no effect on cmd. A command with a configuration file does
 // that itself, after it has read the file. Hidden commands serve only Quartet's own scripts.
 func warnOfIgnoredInput(cmd *cobra.Command) {

@@ -76,7 +76,7 @@ func TestIgnoredInputIsNamed(t *testing.T) {
 			root.SetErr(&out)
 			args := arguments(root, argv)
 			root.SetArgs(args)
-			noteRepeatedFlags(root, args)
+			examineArguments(root, args)
 			err := root.Execute()
 			if (err == nil) != strings.Contains(test.args, "--print-config") {
 				t.Fatalf("the command returned %v", err)

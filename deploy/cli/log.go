@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/offline"
 )
@@ -118,6 +119,8 @@ WARNING: acknowledged writes that are in neither the intact log nor the store ar
 	addConsensusDir(cmd, &dir)
 	addStoreDir(cmd, &storeDir)
 	cmd.Flags().StringVar(&engine, "engine", engine, "storage engine of the member's store; empty detects it")
+	settings.Caseless.Mark(cmd.Flags(), "engine")
+	settings.Overridable.Mark(cmd.Flags(), "engine")
 	cmd.Flags().BoolVar(&accept, "accept-loss", false, "confirm that acknowledged writes may be lost (required)")
 	return cmd
 }

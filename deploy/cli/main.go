@@ -49,13 +49,22 @@ func Main() {
 		os.Exit(0)
 	}
 	root.SetArgs(args)
-	noteRepeatedFlags(root, args)
-	os.Args = keytext.HideArguments(os.Args) // /debug/vars and /debug/pprof/cmdline serve os.Args to everyone
+	examineArguments(root, args)
 	cmd, err := root.ExecuteC()
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
 		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, settings.WithoutPassword(err)).Error()))
 	}
 	os.Exit(exitCode(cmd, err))
+}
+
+// examineArguments notes the repeated flags of the command that args name. It also removes that command's secrets from
+// os.Args, which /debug/vars and /debug/pprof/cmdline serve to everyone.
+func examineArguments(root *cobra.Command, args []string) {
+	cmd, rest, err := root.Find(args)
+	if err == nil {
+		settings.NoteRepeatedFlags(cmd.Flags(), rest)
+		os.Args = settings.HideArguments(cmd.Flags(), os.Args)
+	}
 }
 
 // asksForVersion reports whether args give --version to the root command. cobra would print the program's name before

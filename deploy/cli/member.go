@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/allinone"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // ownFlagSuffix marks the help of the flags that etcd does not have.
@@ -67,6 +68,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 	own.Memory.AddFlags(fs)
 	fs.StringVar(&restoreFrom, "restore-from", "", "with --self-heal, location of a backup that is restored if all members are empty: a directory or an s3:// URL")
 	fs.StringVar(&identityFile, "restore-identity-file", "", identityFileUsage+" of --restore-from")
+	settings.Needs.Set(fs, "restore-identity-file", "restore-from")
 	fs.BoolVar(&printConfig, "print-config", false, "print the configuration and the flags that have no effect, run the startup checks, and exit")
 	fs.VisitAll(func(f *pflag.Flag) { f.Usage += ownFlagSuffix })
 	cmd.Flags().AddFlagSet(fs)

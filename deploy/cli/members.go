@@ -22,6 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // probeMax bounds the look at an address.
@@ -40,6 +41,8 @@ func memberTools() []*cobra.Command {
 	_ = add.MarkFlagRequired("peer-urls") // it was just added
 	add.Flags().BoolVar(&learner, "learner", false, "add the member as a learner, which does not vote and does not count towards the quorum")
 	add.Flags().BoolVar(&promote, "auto-promote", promote, "with --learner, promote the learner automatically when it has caught up")
+	settings.Address.Mark(add.Flags(), "peer-urls")
+	settings.Needs.Set(add.Flags(), "auto-promote", "learner")
 	list := t.command("list", "List the members of the cluster", 0, func(cmd *cobra.Command, _ []string) error { return t.list(cmd) })
 	promotion := t.command("promote NAME|ID", "Promote a learner to a voter", 1, func(cmd *cobra.Command, args []string) error {
 		return t.each(cmd, args[0], func(ctx context.Context, id uint64) error { _, err := t.client.MemberPromote(ctx, id); return err })

@@ -20,6 +20,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/install"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/services/lib/filesys"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -42,6 +43,8 @@ An interrupted migration starts again from a new snapshot. A member does not sta
 	fs := cmd.Flags()
 	fs.StringVar(&o.dir, "data-dir", "", "data directory to create; it must be empty or hold an unfinished migration (required)")
 	fs.StringVar(&o.Store.Engine, "engine", stored.EngineBadger, "storage engine that the member will be started with, such as badger or pebble")
+	settings.Caseless.Mark(fs, "engine")
+	settings.Overridable.Mark(fs, "engine")
 	fs.StringVar(&o.membership.Name, "name", "default", "name of this member")
 	fs.StringVar(&o.membership.Cluster, "initial-cluster", "", "name=URL of every new member, separated by commas; the default is this member alone")
 	fs.StringVar(&o.membership.Token, "initial-cluster-token", "etcd-cluster", "token from which the member IDs are derived; the cluster ID also depends on the data")
@@ -179,6 +182,7 @@ func addSourceFlags(cmd *cobra.Command) *clientFlags {
 		}
 	})
 	cmd.Flags().StringSliceVar(&f.endpoints, "from-endpoints", nil, "comma-separated client addresses of all members of the source (required)")
+	settings.Address.Mark(cmd.Flags(), "from-endpoints")
 	return f
 }
 

@@ -46,6 +46,7 @@ a NATS cluster, so give all stores and gateways the same one.`,
 	}
 	source = settings.New("nats", cmd.Flags())
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:4222", "host:port to listen on")
+	settings.Address.Mark(cmd.Flags(), "listen")
 	tls.AddFlags(cmd.Flags())
 	logs.AddFlags(cmd.Flags(), "info")
 	return cmd

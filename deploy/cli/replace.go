@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/lib/clock"
 	"github.com/quartet-kv/quartet/services/lib/diagnosis"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 const (
@@ -50,6 +51,7 @@ member by its ID.
 If the command is interrupted, run it again. It resumes, or reports that the replacement is complete.`
 	cmd.Flags().StringVar(&r.name, "with", "", "name of the new member (required)")
 	cmd.Flags().StringSliceVar(&r.urls, "peer-urls", nil, "comma-separated peer URLs of the new member (required)")
+	settings.Address.Mark(cmd.Flags(), "peer-urls")
 	cmd.Flags().DurationVar(&r.wait, "wait", r.wait, "maximum time to wait for the new member to become a voter")
 	return cmd
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/datadir"
 	"github.com/quartet-kv/quartet/services/lib/filesys"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // membershipFlags make a restore write the membership into the data directory.
@@ -82,6 +83,8 @@ func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
 	fs.StringArrayVar(&o.logDirs, "consensus-dir", nil, "data directory of a separate consensusd to fill, in place of --data-dir; can be repeated")
 	fs.BoolVar(&o.Replace, "replace", false, "move the data in each --store-dir and --consensus-dir to its subdirectory restore.replaced-*")
 	fs.StringVar(&o.Store.Engine, "engine", o.Store.Engine, "storage engine that the members will be started with, such as badger or pebble")
+	settings.Caseless.Mark(fs, "engine")
+	settings.Overridable.Mark(fs, "engine")
 	fs.Int64Var(&o.Store.Bump, "bump-revision", o.Store.Bump, "amount to add to the snapshot's revision; 0 keeps the revision and the history")
 	fs.BoolVar(&o.markCompacted, "mark-compacted", false, "accepted for etcdutl's scripts; a bumped revision is always marked as compacted")
 	fs.StringVar(&o.membership.Name, "name", "default", "name of this member")

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/etcdutl/v3/snapshot"
 
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored/offline"
 )
 
@@ -34,6 +35,7 @@ func snapshotStatus() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVarP(&format, "write-out", "w", "simple", "output format: simple, table, json or fields")
+	settings.Caseless.Mark(cmd.Flags(), "write-out")
 	return cmd
 }
 

@@ -93,7 +93,7 @@ depend on the verdict.`,
 		},
 	}
 	flags = addClientFlags(cmd.Flags())
-	cmd.Flags().StringVarP(&format, "write-out", "w", format, "output format: table or json")
+	addFormatFlag(cmd, &format)
 	cmd.Flags().BoolVar(&watch, "watch", false, "refresh the output every "+statusEvery.String()+" until interrupted")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for the verdict Healthy, print the last status, and fail with any other verdict; 0 checks once")
 	return acceptEndpoints(cmd)

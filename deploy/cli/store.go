@@ -9,6 +9,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/progress"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored"
 	"github.com/quartet-kv/quartet/stored/offline"
 )
@@ -104,6 +105,8 @@ func (f *storeFlags) add(cmd *cobra.Command, engineFlag string) {
 	cmd.Flags().StringVar(&f.dir, "data-dir", "", "data directory of the store, such as default.etcd/store (required)")
 	_ = cmd.MarkFlagRequired("data-dir") // it was just added
 	cmd.Flags().StringVar(&f.engine, engineFlag, "", "current storage engine of the store; empty detects it")
+	settings.Caseless.Mark(cmd.Flags(), engineFlag)
+	settings.Overridable.Mark(cmd.Flags(), engineFlag)
 }
 
 // storeTool is the signature of offline.Verify and similar functions.

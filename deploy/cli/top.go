@@ -51,7 +51,7 @@ If auth is enabled, the command requires the root role.`,
 	cmd.Flags().StringVar(&o.sort, "sort", "requests", "measure that selects and orders the rows: requests, bytes or events")
 	cmd.Flags().IntVar(&o.limit, "limit", 10, "maximum number of rows in each table")
 	cmd.Flags().BoolVar(&o.once, "once", false, "print one report and exit")
-	cmd.Flags().StringVarP(&o.format, "write-out", "w", "table", "output format: table or json")
+	addFormatFlag(cmd, &o.format)
 	return acceptEndpoints(cmd)
 }
 

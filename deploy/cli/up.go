@@ -103,6 +103,7 @@ Clients need no certificate.`,
 	fs := cmd.Flags()
 	c.flags = fs
 	source = settings.New("up", fs)
+	source.Alone = func() bool { return !c.split }
 	fs.IntVar(&c.members, "members", 3, fmt.Sprintf("number of members, 1 to %d", membersMax))
 	fs.IntVar(&c.gateways, "gateways", 0, "number of gateways; 0 starts one for each member")
 	fs.StringVar(&c.clientAddr, "client-addr", clientDefault, "host:port of the first gateway; the other gateways use the following ports")
@@ -111,6 +112,9 @@ Clients need no certificate.`,
 	fs.BoolVar(&c.tls, "tls", true, "with --split, use mutual TLS between the processes, with certificates that are generated in --data-dir; "+
 		"--tls=false lets every local program read and write all data, even with auth")
 	fs.BoolVar(&c.split, "split", false, "run each daemon and a NATS server as separate processes")
+	settings.Address.Mark(fs, "client-addr", "console-addr")
+	settings.EmptyVariable.Mark(fs, "console-addr")
+	settings.NeedsIfOn.Set(fs, "tls", "split")
 	allinone.AddUpFlags(fs, &c.daemons)
 	c.log.AddFlags(fs, "warn")
 	c.memory.AddFlags(fs)

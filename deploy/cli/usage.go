@@ -42,7 +42,7 @@ One store reads its index, but no values. If auth is enabled, the command requir
 	o.client = addClientFlags(cmd.Flags())
 	cmd.Flags().Uint32Var(&o.depth, "depth", 0, `number of levels below PREFIX; 0 selects 3 without a prefix, 1 if it ends with "/", and otherwise 2`)
 	cmd.Flags().Uint32Var(&o.limit, "limit", 10, "maximum number of rows under each prefix, and in each list of keys; 0 selects the default")
-	cmd.Flags().StringVarP(&o.format, "write-out", "w", "table", "output format: table or json")
+	addFormatFlag(cmd, &o.format)
 	return cmd
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -69,6 +70,7 @@ func (m *Memory) sizeFlags() []sizeFlag {
 func (m *Memory) AddFlags(fs *pflag.FlagSet) {
 	MemoryPolicy(1, 1).AddFlag(fs, &m.Budget)
 	fs.StringVar(&m.EngineProfile, "engine-profile", cmp.Or(m.EngineProfile, stored.ProfileDefault), "size of the storage engine's buffers: default or small")
+	settings.Caseless.Mark(fs, "engine-profile")
 	for _, f := range m.sizeFlags() {
 		budget.SizeVar(fs, f.bytes, f.name, f.usage)
 	}

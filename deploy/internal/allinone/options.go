@@ -6,6 +6,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
 	"github.com/quartet-kv/quartet/deploy/internal/etcdflags"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // AddMemberFlags adds the daemons' options that "quartet member" has beside etcd's flags, bound to the fields of c.
@@ -22,6 +23,9 @@ func AddMemberFlags(fs *pflag.FlagSet, c *assembly.Config) {
 	fs.StringSliceVar(&c.Gateway.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
 	fs.BoolVar(&c.Gateway.Fallback, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
 	fs.StringVar(&c.Gateway.RootPasswordFile, "root-password-file", "", "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients; $QUARTET_MEMBER_ROOT_PASSWORD can hold the password instead")
+	settings.Opaque.Mark(fs, "rejoin-token")
+	settings.Address.Mark(fs, "console-listen")
+	settings.ContentVariable.Mark(fs, "root-password-file")
 }
 
 // upFlags are the daemons' flags that "quartet up" offers unchanged in both deployment modes.

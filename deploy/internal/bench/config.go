@@ -16,6 +16,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/progress"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -72,6 +73,8 @@ func (c *Clusters) AddClusterFlags(f *pflag.FlagSet) {
 		"a comma-separated list mixes the engines in one compact cluster")
 	f.StringVar(&c.Quartet, "quartet-binary", c.Quartet, "path of the quartet program to start; empty builds it, which requires the source tree")
 	f.StringVar(&c.Oracle, "etcd37-binary", c.Oracle, "path of the etcd 3.7 program to start; empty builds deploy/test/etcd37, which requires the source tree")
+	settings.Caseless.Mark(f, "engine")
+	settings.Overridable.Mark(f, "engine")
 }
 
 // ParseTargets sets Targets from TargetList, unless that is empty.
@@ -127,6 +130,8 @@ func (c *Config) AddFlags(f *pflag.FlagSet) {
 		fmt.Sprintf("changes the defaults to --targets compact --members 1 --workloads put --total %d --rounds %d --keys %d, ", comparedPuts, comparedRounds, comparedKeys)+
 		"with fewer keys if they or their values are large")
 	f.Lookup("compare-engines").DefValue = "" // the help would show "[]"
+	settings.Caseless.Mark(f, "compare-engines")
+	settings.Address.Mark(f, "endpoints")
 	f.StringSliceVar(&c.Workloads, "workloads", c.Workloads, "workloads to run, in order; any of "+strings.Join(workloadNames(), ", "))
 	f.StringVar(&c.At, "at", c.At, "endpoints of --targets to connect to: all (round robin) or leader")
 	f.IntVar(&c.Conns, "conns", c.Conns, "number of gRPC connections")

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/quartet-kv/quartet/leased"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // AddCompactionFlags adds etcd's two flags for automatic compaction to a command that does not use Register.
@@ -17,6 +18,7 @@ func AddCompactionFlags(fs *pflag.FlagSet, c *leased.Config) {
 		row, _ := lookup(name)
 		fs.StringVar(value, name, row.value, usage(row))
 	}
+	settings.Caseless.Mark(fs, "auto-compaction-mode")
 }
 
 // NormalizeCompaction replaces the values of those flags with values that make leased do what etcd does. The warning is

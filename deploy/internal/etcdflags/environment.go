@@ -43,7 +43,7 @@ func (f *Flags) ownEnvironment(environ []string, origins settings.Origins) (warn
 	})
 	env := settings.Variables(environ, "")
 	maps.DeleteFunc(env, func(name, _ string) bool { return strings.HasPrefix(name, "ETCD_") })
-	return settings.IgnoredVariables(env, append(settings.VariableNames(own, ownPrefix), etcdNames...)), origins.SetFromVariables(own, ownPrefix, env)
+	return settings.IgnoredVariables(env, append(settings.VariableNames(own, ownPrefix), etcdNames...)), origins.SetFromVariables(own, ownPrefix, environ)
 }
 
 // etcdEnvironment sets etcd's flags from ETCD_*. Warnings never show a value, because the variables

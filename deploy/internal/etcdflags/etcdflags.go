@@ -23,7 +23,6 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"github.com/quartet-kv/quartet/deploy/internal/assembly"
-	"github.com/quartet-kv/quartet/services/lib/keytext"
 	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/services/lib/trace"
 )
@@ -85,6 +84,7 @@ func Register(fs *pflag.FlagSet) *Flags {
 			set.NoOptDefVal = "true"
 		}
 	}
+	markProperties(fs)
 	settings.AcceptSpellings(fs)
 	fs.SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		return pflag.NormalizedName(strings.TrimPrefix(name, experimental))
@@ -157,7 +157,7 @@ func (f *Flags) Config(environ []string) (Config, error) {
 
 // describe returns a flag with its value for the log, without secrets.
 func describe(set *pflag.Flag) string {
-	return "--" + set.Name + "=" + keytext.HideSetting(set.Name, set.Value.String())
+	return "--" + set.Name + "=" + settings.Hide(set, set.Value.String())
 }
 
 func (c *Config) warn(format string, args ...any) {

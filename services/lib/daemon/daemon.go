@@ -113,6 +113,7 @@ type process struct {
 func (p *process) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&p.listen, "listen", "127.0.0.1:0", "address on which to serve the other daemons, as host:port or unix:path; port 0 selects a free port")
 	fs.StringVar(&p.metricsListen, "metrics-listen", "", "address on which to serve /metrics over HTTP; empty disables the metrics server")
+	settings.Address.Mark(fs, "listen", "metrics-listen")
 	p.log.AddFlags(fs, "info")
 	p.tls.AddFlags(fs)
 	p.trace.AddFlags(fs)
@@ -175,7 +176,7 @@ SIGHUP reloads the log level from that file.`,
 // Main runs a command, and exits if it fails. Once the flags are parsed, it removes their secrets from os.Args, which
 // /debug/vars and /debug/pprof/cmdline serve to everyone.
 func Main(cmd *cobra.Command) {
-	cobra.OnInitialize(func() { os.Args = keytext.HideArguments(os.Args) })
+	cobra.OnInitialize(func() { os.Args = settings.HideArguments(cmd.Flags(), os.Args) })
 	settings.NoteRepeatedFlags(cmd.Flags(), os.Args[1:])
 	if err := cmd.Execute(); err != nil {
 		if _, logged := errors.AsType[LoggedError](err); !logged {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/quartet-kv/quartet/services/internal/etcdlog"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // The log formats.
@@ -56,6 +57,7 @@ type LogFlags struct {
 func (f *LogFlags) AddFlags(fs *pflag.FlagSet, level string) {
 	fs.StringVar(&f.Level, "log-level", level, "lowest level that is logged: debug, info, warn, error, panic or fatal")
 	fs.StringVar(&f.Format, "log-format", LogText, "log format: text, or etcd's json or console")
+	settings.Caseless.Mark(fs, "log-level", "log-format")
 }
 
 // Validate reports an unknown level and an unknown format.

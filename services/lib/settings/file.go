@@ -11,8 +11,6 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
-
-	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
 
 // Entry is one value of a file.
@@ -161,12 +159,12 @@ func Set(fs *pflag.FlagSet, flag string, values []string) error {
 // one value, because the password may span several items.
 func node(f *pflag.Flag) *yaml.Node {
 	list, ok := f.Value.(interface{ GetSlice() []string })
-	if !ok || keytext.CheckPassword(f.Name, text(f)) != nil {
-		return scalar(keytext.HideSetting(f.Name, text(f)))
+	if !ok || checkPassword(f, text(f)) != nil {
+		return scalar(Hide(f, text(f)))
 	}
 	seq := &yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
 	for _, v := range list.GetSlice() {
-		seq.Content = append(seq.Content, scalar(keytext.HideSetting(f.Name, v)))
+		seq.Content = append(seq.Content, scalar(Hide(f, v)))
 	}
 	return seq
 }

@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -48,22 +49,6 @@ func settingOf(variable string) string {
 	return ""
 }
 
-// prerequisites maps a flag to the flag without which it has no effect, in each command that has both.
-var prerequisites = map[string]string{
-	"auto-promote":                      "learner",
-	"discovery-srv-name":                "discovery-srv",
-	"distributed-tracing-address":       "enable-distributed-tracing",
-	"distributed-tracing-instance-id":   "enable-distributed-tracing",
-	"distributed-tracing-sampling-rate": "enable-distributed-tracing",
-	"distributed-tracing-service-name":  "enable-distributed-tracing",
-	"insecure-discovery":                "discovery-srv",
-	"log-rotation-config-json":          "enable-log-rotation",
-	"pause":                             "success-file",
-	"restore-identity-file":             "restore-from",
-	"tls":                               "split",
-	"trace-samples":                     "trace-addr",
-}
-
 // repeatedAnnotation marks a flag that has lost a value to a later one on the command line.
 const repeatedAnnotation = "repeated"
 
@@ -72,8 +57,7 @@ const repeatedAnnotation = "repeated"
 func NoteRepeatedFlags(fs *pflag.FlagSet, args []string) {
 	first := map[string]string{}
 	_ = fs.ParseAll(args, func(f *pflag.Flag, value string) error { // the command itself reports a bad command line
-		// A later --engine overrides an earlier one by design.
-		if earlier := first[f.Name]; earlier != "" && earlier != value && !isList(f) && f.Name != "engine" {
+		if earlier := first[f.Name]; earlier != "" && earlier != value && !isList(f) && !Overridable.Of(f) {
 			return fs.SetAnnotation(f.Name, repeatedAnnotation, []string{})
 		}
 		first[f.Name] = value
@@ -95,13 +79,12 @@ func IgnoredFlags(fs *pflag.FlagSet) (warnings []string) {
 		if _, repeated := f.Annotations[repeatedAnnotation]; repeated {
 			warnings = append(warnings, fmt.Sprintf("--%s is given more than once; all values but the last are ignored", f.Name))
 		}
-		needed := fs.Lookup(prerequisites[f.Name])
+		needed := fs.Lookup(cmp.Or(Needs.value(f), NeedsIfOn.value(f)))
 		if needed == nil || !isDefault(needed) {
 			return
 		}
 		requested := !isDefault(f)
-		if f.Name == "tls" {
-			// The flag is on by default, but whoever sets it expects TLS. The output of --print-config sets both flags.
+		if NeedsIfOn.Of(f) { // a file that lists all defaults sets both flags
 			requested = f.Changed && isDefault(f) && !needed.Changed
 		}
 		if requested {

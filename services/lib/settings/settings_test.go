@@ -144,9 +144,11 @@ func TestEmptyVariableIsUnset(t *testing.T) {
 	if err != nil || *f.limit != 3 || *f.log != "info" {
 		t.Errorf("limit %d, level %q, %v", *f.limit, *f.log, err)
 	}
-	kept := settings.Variables([]string{"QUARTET_UP_CONSOLE_ADDR=", "QUARTET_CONSENSUSD_CLUSTER_TOKEN="}, "QUARTET_")
-	if len(kept) != 2 {
-		t.Errorf("of the variables whose empty value has a meaning, only these count: %v", kept)
+	f = newFlags()
+	settings.EmptyVariable.Mark(f.fs, "log-level")
+	_, err = f.load(t, "")
+	if err != nil || *f.log != "" {
+		t.Errorf("an empty variable that counts: level %q, %v", *f.log, err)
 	}
 }
 
@@ -167,6 +169,8 @@ func TestSpellings(t *testing.T) {
 	fs.String("engine", "", "")
 	fs.String("name", "", "")
 	fs.String("tls-min-version", "", "")
+	settings.Caseless.Mark(fs, "engine")
+	settings.Capitals.Mark(fs, "tls-min-version")
 	settings.AcceptSpellings(fs)
 	for assignment, want := range map[string]string{ // an empty result is a refusal
 		"switch=Yes": "true", "switch=OFF": "false", "switch=1": "true", "switch=maybe": "", "switch=": "",

@@ -24,6 +24,9 @@ const (
 
 // Source fills the flags of one command.
 type Source struct {
+	// Alone, if set, reports whether the command runs all daemons in its own process.
+	Alone func() bool
+
 	command string
 	fs      *pflag.FlagSet
 	file    string
@@ -47,7 +50,7 @@ func New(command string, fs *pflag.FlagSet) *Source {
 // is true. Otherwise the caller must call LogWarnings. The checks do not run if a flag has an unusable password.
 func (s *Source) Load(out io.Writer, checks ...func() error) (done bool, err error) {
 	AdviseVariables(s.fs, func(string) string { return "QUARTET_" + s.command + "_" })
-	err = s.from.SetFromVariables(s.fs, "QUARTET_"+s.command+"_", Variables(os.Environ(), "QUARTET_"))
+	err = s.from.SetFromVariables(s.fs, "QUARTET_"+s.command+"_", os.Environ())
 	if s.file != "" {
 		err = errors.Join(err, s.fromFile())
 	}
@@ -76,11 +79,11 @@ func (s *Source) LogWarnings(log *slog.Logger) {
 }
 
 // ignoredVariables returns the warnings about the environment. Separate daemons often share one environment, so they
-// skip each other's variables. "up" without --split has no separate daemons that could read those.
+// skip each other's variables. A command that is Alone has no separate daemons that could read those.
 func (s *Source) ignoredVariables() []string {
 	prefix := VariableName("QUARTET_"+s.command, "_")
 	env := Variables(os.Environ(), "")
-	if split := s.fs.Lookup("split"); split == nil || split.Value.String() == "true" {
+	if s.Alone == nil || !s.Alone() {
 		maps.DeleteFunc(env, func(name, _ string) bool {
 			return serverPrefix.MatchString(name) && !strings.HasPrefix(name, prefix) && !strings.HasPrefix(name, "QUARTET_MEMBER_")
 		})

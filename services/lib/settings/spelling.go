@@ -11,26 +11,20 @@ import (
 )
 
 // AcceptSpellings adds alternative spellings to the flags of fs: yes, no, on and off for a Boolean, days in a duration,
-// and any letter case in a name. A duration that holds an election timeout or a heartbeat interval also accepts a plain
-// number of milliseconds, as in etcd. Call AcceptSpellings after the flags have been added.
+// and those of the properties Milliseconds, Caseless and Capitals. Call it after the flags have been declared.
 func AcceptSpellings(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
-		switch f.Value.Type() {
-		case "bool":
+		switch {
+		case f.Value.Type() == "bool":
 			f.Value = respelled{f.Value, spellBoolean}
-		case "duration":
-			spell := spellDuration
-			if f.Name == "election-timeout" || f.Name == "heartbeat-interval" || f.Name == "grace" {
-				spell = spellMilliseconds
-			}
-			f.Value = respelled{f.Value, spell}
-		}
-		switch f.Name {
-		case "engine", "compare-engines", "engine-profile", "log-level", "log-format", "logger", "auto-compaction-mode",
-			"initial-cluster-state", "metrics", "write-out":
+		case Milliseconds.Of(f):
+			f.Value = respelled{f.Value, spellMilliseconds}
+		case f.Value.Type() == "duration":
+			f.Value = respelled{f.Value, spellDuration}
+		case Caseless.Of(f):
 			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.ToLower(v), nil }}
-		case "tls-min-version", "tls-max-version":
-			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.Replace(strings.ToLower(v), "tls", "TLS", 1), nil }}
+		case Capitals.Of(f):
+			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.ToUpper(v), nil }}
 		}
 	})
 }

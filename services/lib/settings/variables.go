@@ -9,20 +9,14 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
-
-	"github.com/quartet-kv/quartet/services/lib/keytext"
 )
-
-// emptyIsAValue lists the variables whose empty value has a meaning in earlier releases. The first disables the console.
-// The second is a token like any other, and a member with another token cannot join its cluster.
-var emptyIsAValue = []string{"QUARTET_UP_CONSOLE_ADDR", "QUARTET_CONSENSUSD_CLUSTER_TOKEN"}
 
 // Variables returns the variables of environ that have a prefix. As in etcd, an empty variable counts as unset.
 func Variables(environ []string, prefix string) map[string]string {
 	env := make(map[string]string)
 	for _, assignment := range environ {
 		name, v, _ := strings.Cut(assignment, "=")
-		if strings.HasPrefix(name, prefix) && (v != "" || slices.Contains(emptyIsAValue, name)) {
+		if strings.HasPrefix(name, prefix) && v != "" {
 			env[name] = v
 		}
 	}
@@ -34,18 +28,15 @@ func VariableName(prefix, flag string) string {
 	return strings.ToUpper(prefix + strings.ReplaceAll(flag, "-", "_"))
 }
 
-// initialKeysVariable is the name under which Compose takes --initial-keys. Each command with that flag accepts it too.
-const initialKeysVariable = "QUARTET_INITIAL_KEYS"
-
 // VariableNames returns the variables that a server with these flags reads.
 func VariableNames(fs *pflag.FlagSet, prefix string) (names []string) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		names = append(names, VariableName(prefix, f.Name))
-		switch f.Name {
-		case "initial-keys":
-			names = append(names, initialKeysVariable)
-		case "root-password-file":
-			names = append(names, VariableName(prefix, "root-password"))
+		if Variable.Of(f) {
+			names = append(names, Variable.value(f))
+		}
+		if ContentVariable.Of(f) {
+			names = append(names, VariableName(prefix, strings.TrimSuffix(f.Name, "-file")))
 		}
 	})
 	return names
@@ -54,23 +45,24 @@ func VariableNames(fs *pflag.FlagSet, prefix string) (names []string) {
 // Origins maps the name of a flag to the variable or the line of a file that has set it.
 type Origins map[string]string
 
-// SetFromVariables sets each flag that has not been set from its variable in env, and reports all invalid values.
-// QUARTET_INITIAL_KEYS stands in for a missing variable of --initial-keys.
-func (o Origins) SetFromVariables(fs *pflag.FlagSet, prefix string, env map[string]string) error {
+// SetFromVariables sets each flag that has not been set from its variable in environ, and reports all invalid values.
+func (o Origins) SetFromVariables(fs *pflag.FlagSet, prefix string, environ []string) error {
 	var all []error
+	env := Variables(environ, "")
 	fs.VisitAll(func(f *pflag.Flag) {
 		name := VariableName(prefix, f.Name)
-		if f.Name == "initial-keys" && env[name] == "" {
-			name = initialKeysVariable
+		if Variable.Of(f) && env[name] == "" {
+			name = Variable.value(f)
 		}
 		v, ok := env[name]
+		ok = ok || (EmptyVariable.Of(f) && slices.Contains(environ, name+"="))
 		if !ok || f.Changed {
 			return
 		}
 		o[f.Name] = name
 		err := fs.Set(f.Name, v)
 		if err != nil {
-			all = append(all, cmp.Or(o.Explain(keytext.CheckPassword(f.Name, v)), fmt.Errorf("%s=%s: %w", name, v, errors.Unwrap(err))))
+			all = append(all, cmp.Or(o.Explain(checkPassword(f, v)), fmt.Errorf("%s=%s: %w", name, v, errors.Unwrap(err))))
 		}
 	})
 	return errors.Join(all...)

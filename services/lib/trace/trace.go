@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/quartet-kv/quartet/services/lib/keytext"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // Config says where spans go.
@@ -42,6 +43,8 @@ type Config struct {
 func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&c.Address, "trace-addr", c.Address, "address (host:port) of the OpenTelemetry collector that receives traces by OTLP over gRPC; empty disables tracing")
 	fs.IntVar(&c.PerMillion, "trace-samples", c.PerMillion, "number of requests per million to trace; 0 traces only requests for which the client enables tracing")
+	settings.Address.Mark(fs, "trace-addr")
+	settings.Needs.Set(fs, "trace-samples", "trace-addr")
 }
 
 // perMillionMax is all of them.
