@@ -2,6 +2,7 @@ package gatewayd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -17,13 +18,12 @@ import (
 
 // Command returns the command line of a separate gateway, which inherits the members' settings and enforces their guards.
 func Command() *cobra.Command {
-	cfg := DefaultConfig()
+	cfg := commandConfig{DefaultConfig()}
 	cfg.Inherit = true
 	cfg.RootPassword = os.Getenv("QUARTET_GATEWAYD_ROOT_PASSWORD") // no flag, which --print-config and the process list would show
 	var cmd *cobra.Command
 	cmd = daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
 		cmd.Flags().Visit(func(f *pflag.Flag) { cfg.specified = append(cfg.specified, f.Name) })
-		cfg.MemoryLimit = budget.Limit(cfg.MemoryBudget)
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {
@@ -34,7 +34,7 @@ func Command() *cobra.Command {
 			}
 			deps.Bus = subscriber
 		}
-		return New(cfg, deps)
+		return New(cfg.Config, deps)
 	})
 	for _, name := range inherit.Flags {
 		cmd.Flag(name).Usage += "; if not set, the members' value applies"
@@ -46,4 +46,13 @@ func Command() *cobra.Command {
 		return pflag.NormalizedName(cmp.Or(aliases[name], name))
 	})
 	return cmd
+}
+
+// commandConfig is the Config of a gateway that has its process to itself.
+type commandConfig struct{ Config }
+
+// Validate implements daemon.Config. It first determines the memory limit, on which the valid sizes depend.
+func (c *commandConfig) Validate() error {
+	c.MemoryLimit = budget.Limit(c.MemoryBudget)
+	return errors.Join(c.Config.Validate(), nats.CheckURLs(c.NATS))
 }

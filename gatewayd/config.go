@@ -235,6 +235,7 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	settings.DaemonAddress.Mark(fs, "consensus")
 	settings.BusAddress.Mark(fs, "nats")
 	settings.Opaque.Mark(fs, "auth-token")
+	settings.WebOrigins.Mark(fs, "cors")
 	settings.Milliseconds.Mark(fs, "election-timeout")
 	settings.ContentVariable.Mark(fs, "root-password-file")
 	settings.Variable.Set(fs, "initial-keys", "QUARTET_INITIAL_KEYS") // the name in Compose

@@ -18,6 +18,7 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd/internal/server"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/settings"
+	"github.com/quartet-kv/quartet/services/lib/socket"
 	"github.com/quartet-kv/quartet/services/lib/trust"
 )
 
@@ -40,7 +41,8 @@ func (c *Config) checkAddresses() error {
 		"listen-metrics-urls": c.MetricsListen, "console-listen": c.ConsoleListen,
 	} {
 		for _, a := range addrs {
-			_, secure, err := server.ParseAddress(a, c.TLS.on())
+			addr, secure, err := server.ParseAddress(a, c.TLS.on())
+			err = cmp.Or(err, socket.CheckAddress(addr))
 			if err != nil {
 				all = append(all, invalidFlag(flag, a, err.Error()))
 			}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/settings"
 	"github.com/quartet-kv/quartet/stored/internal/datadir"
@@ -169,7 +170,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	options, err := parseEngineOptions(c.EngineOptions)
-	all = append(all, err)
+	all = append(all, err, nats.CheckURLs(c.NATS))
 	if slices.Contains(datadir.DurableEngines(), c.Engine) { // without a name, the data directory determines the engine
 		err = datadir.CheckEngineOptions(c.Engine, options)
 		if err != nil {

@@ -32,14 +32,15 @@ const composeMemoryLimit = 1536 << 20
 const timingFlags = "--election-timeout=$QUARTET_ELECTION_TIMEOUT --heartbeat-interval=$QUARTET_HEARTBEAT_INTERVAL"
 
 // composeChecks are command lines that use the variables of docker-compose.yml. The addresses only satisfy required flags.
-// The empty --initial-keys hides QUARTET_INITIAL_KEYS, whose path is relative to the project.
+// The empty --initial-keys hides QUARTET_INITIAL_KEYS, whose path is relative to the project. --memory-budget hides
+// the limit of the check's own container; checkCache knows that of the gateways.
 var composeChecks = []string{
 	"consensusd --member=name=default,peer=http://c:1 " + timingFlags,
 	"leased --consensus=c:1 --store=s:1 --log-level=$QUARTET_LOG_LEVEL --checkpoint-interval=$QUARTET_CHECKPOINT_INTERVAL --grace=$QUARTET_ELECTION_TIMEOUT " +
 		"--auto-compaction-mode=$QUARTET_AUTO_COMPACTION_MODE --auto-compaction-retention=$QUARTET_AUTO_COMPACTION_RETENTION",
-	"gatewayd --consensus=c:1 --initial-keys= --election-timeout=$QUARTET_ELECTION_TIMEOUT --console-writes=$QUARTET_CONSOLE_WRITES " +
+	"gatewayd --consensus=c:1 --initial-keys= --memory-budget=1024GiB --election-timeout=$QUARTET_ELECTION_TIMEOUT --console-writes=$QUARTET_CONSOLE_WRITES " +
 		"--cert-file=$QUARTET_GATEWAYD_CERT_FILE --key-file=$QUARTET_GATEWAYD_KEY_FILE",
-	"gatewayd --consensus=c:1 --initial-keys= --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
+	"gatewayd --consensus=c:1 --initial-keys= --memory-budget=1024GiB --auto-tls --trusted-ca-file=$QUARTET_TLS_CA --cert-file=$QUARTET_TLS_CLIENT_CERT --key-file=$QUARTET_TLS_CLIENT_KEY",
 }
 
 // tlsNeeds pairs a variable with the variables without which it has no effect, or locks out the backup and "quartet status".

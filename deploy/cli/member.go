@@ -48,7 +48,7 @@ The exit status is 0 after SIGTERM or after the member was removed from the clus
 			if restore != nil {
 				own.Backup = restore.Source
 			}
-			err = errors.Join(err, c.Origins.Explain(errors.Join(restoreErr, own.Memory.Validate())))
+			err = errors.Join(err, c.Origins.Explain(errors.Join(restoreErr, own.Memory.Validate(), own.Memory.CheckCache(1))))
 			if err == nil && printConfig { // a start checks once its log is open
 				err = allinone.CheckMember(c, own)
 			}

@@ -117,9 +117,7 @@ func serveMember(ctx context.Context, c etcdflags.Config, own allinone.Options, 
 	if err := allinone.CheckMember(c, own); err != nil {
 		return err
 	}
-	if err := own.Memory.Apply(1, 1, log); err != nil {
-		return err
-	}
+	own.Memory.Apply(1, 1, log)
 	stopTracing, err := trace.Start(ctx, c.Trace)
 	if err != nil {
 		return err

@@ -32,7 +32,11 @@ stores nothing on disk. "quartet up --split" starts this command. Several of the
 a NATS cluster, so give all stores and gateways the same one.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if done, err := source.Load(cmd.OutOrStdout(), tls.Validate, logs.Validate); done || err != nil {
+			checkListen := func() error {
+				_, _, err := splitNATSAddress(listen)
+				return err
+			}
+			if done, err := source.Load(cmd.OutOrStdout(), checkListen, tls.Validate, logs.Validate); done || err != nil {
 				return err
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
@@ -57,13 +61,9 @@ func runNATS(ctx context.Context, listen string, tls *daemon.TLSFlags, log *slog
 	if err != nil {
 		return err
 	}
-	host, port, err := net.SplitHostPort(listen)
+	host, n, err := splitNATSAddress(listen)
 	if err != nil {
-		return fmt.Errorf("--listen=%s: %w; use host:port", listen, err)
-	}
-	n, err := strconv.Atoi(port)
-	if err != nil || n < 0 || n > 65535 {
-		return fmt.Errorf("--listen=%s: %q is not a port", listen, port)
+		return err
 	}
 	notifier := daemon.NewNotifier(ctx, log)
 	defer notifier.Stopping()
@@ -80,6 +80,18 @@ func runNATS(ctx context.Context, listen string, tls *daemon.TLSFlags, log *slog
 		return err
 	}
 	return nil
+}
+
+func splitNATSAddress(listen string) (string, int, error) {
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil {
+		return "", 0, fmt.Errorf("--listen=%s: %w; use host:port", listen, err)
+	}
+	n, err := strconv.Atoi(port)
+	if err != nil || n < 0 || n > 65535 {
+		return "", 0, fmt.Errorf("--listen=%s: %q is not a port", listen, port)
+	}
+	return host, n, nil
 }
 
 // natsPayloadMax lets a batch with the largest request through whole.

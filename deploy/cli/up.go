@@ -32,6 +32,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/durable"
 	"github.com/quartet-kv/quartet/services/lib/keytext"
 	"github.com/quartet-kv/quartet/services/lib/settings"
+	"github.com/quartet-kv/quartet/services/lib/socket"
 	"github.com/quartet-kv/quartet/stored"
 )
 
@@ -157,6 +158,9 @@ func (c *upConfig) validate() error {
 	if _, err := allinone.ClientAddresses(c.clientAddr, min(max(c.gatewayCount(), 1), gatewaysMax)); err != nil {
 		all = append(all, fmt.Errorf("--client-addr=%s: %w; use host:port", c.clientAddr, err))
 	}
+	if err := socket.CheckAddress(c.console); err != nil && c.console != consoleAuto && !strings.Contains(c.console, "://") {
+		all = append(all, fmt.Errorf("--console-addr=%s: %w; use host:port", c.console, err))
+	}
 	if c.dataDir == "" {
 		all = append(all, errors.New("--data-dir is empty: specify a directory"))
 	}
@@ -164,7 +168,11 @@ func (c *upConfig) validate() error {
 		all = append(all, fmt.Errorf("--memory-budget=%s: with %d members and %d gateways %w",
 			budget.Format(c.memory.Budget), c.members, c.gatewayCount(), err))
 	}
-	return errors.Join(append(all, c.log.Validate(), c.memory.Validate(), c.validateDaemons())...)
+	checkCache := c.memory.CheckCache
+	if c.split {
+		checkCache = c.memory.CheckSeparateCache
+	}
+	return errors.Join(append(all, c.log.Validate(), c.memory.Validate(), checkCache(max(c.gatewayCount(), 1)), c.validateDaemons())...)
 }
 
 // validateDaemons applies the daemons' own checks, so that a wrong value fails before any daemon starts.
@@ -205,9 +213,7 @@ func (c *upConfig) run(ctx context.Context, log *slog.Logger, out io.Writer) err
 	if c.split {
 		applyMemory = c.memory.ApplySeparate
 	}
-	if err := applyMemory(c.members, len(addrs), log); err != nil {
-		return err
-	}
+	applyMemory(c.members, len(addrs), log)
 	run, err := c.cluster(dir, addrs, log)
 	if err != nil {
 		return err

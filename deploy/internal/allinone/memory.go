@@ -90,30 +90,30 @@ func (m *Memory) Validate() error {
 	return errors.Join(all...)
 }
 
-// Apply determines the budget and the limit from the flag and the environment, and sets the soft limit of the Go runtime.
-// It fails if the gateways' caches would leave their clients no room in the gateways' half of the limit.
-func (m *Memory) Apply(members, gateways int, log *slog.Logger) error {
-	m.limit = budget.Limit(m.Budget)
-	if err := m.checkCache(m.limit / 2 / int64(gateways)); err != nil {
-		return err
+// CheckCache fails if the gateways' caches would leave their clients no room in the gateways' half of the limit.
+func (m *Memory) CheckCache(gateways int) error {
+	return m.checkCache(budget.Limit(m.Budget) / 2 / int64(gateways))
+}
+
+// CheckSeparateCache is CheckCache for daemons that run with DaemonFlags.
+func (m *Memory) CheckSeparateCache(gateways int) error {
+	if m.Budget == 0 {
+		return m.checkCache(budget.Limit(0))
 	}
+	return m.checkCache(m.separateGatewayPart(gateways))
+}
+
+// Apply determines the budget and the limit from the flag and the environment, and sets the soft limit of the Go runtime.
+func (m *Memory) Apply(members, gateways int, log *slog.Logger) {
+	m.limit = budget.Limit(m.Budget)
 	m.Budget = MemoryPolicy(members, gateways).Apply(m.Budget, log)
-	return nil
 }
 
 // ApplySeparate is Apply for daemons that run with DaemonFlags. Only the flag sets the limit, because a separate gateway
 // reads the container's limit itself.
-func (m *Memory) ApplySeparate(members, gateways int, log *slog.Logger) error {
+func (m *Memory) ApplySeparate(members, gateways int, log *slog.Logger) {
 	m.limit = m.Budget
-	gatewayLimit := budget.Limit(0)
-	if m.limit != 0 {
-		gatewayLimit = m.separateGatewayPart(gateways)
-	}
-	if err := m.checkCache(gatewayLimit); err != nil {
-		return err
-	}
 	m.Budget = MemoryPolicy(members, gateways).Apply(m.Budget, log)
-	return nil
 }
 
 // separateGatewayPart returns the budget of a gateway that has its own process.

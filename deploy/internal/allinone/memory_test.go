@@ -2,9 +2,7 @@ package allinone
 
 import (
 	"fmt"
-	"log/slog"
 	"reflect"
-	"runtime/debug"
 	"strings"
 	"testing"
 
@@ -112,20 +110,18 @@ func TestInvalidOverridesAreReportedTogether(t *testing.T) {
 }
 
 func TestOrdinaryCachesAreAccepted(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1)) // Apply sets it
-	log := slog.New(slog.DiscardHandler)
 	for _, m := range []Memory{{Budget: 96 * mib}, {Budget: 192 * mib, CacheBytes: 64 * mib}} {
-		err := m.Apply(1, 1, log)
+		err := m.CheckCache(1)
 		if err != nil {
 			t.Errorf("%+v: %v", m, err)
 		}
 	}
 	unlimited := Memory{CacheBytes: 4096 * mib}
-	if err := unlimited.checkCache(0); err != nil { // Apply would find the limit of the test's container
+	if err := unlimited.checkCache(0); err != nil { // CheckCache would find the limit of the test's container
 		t.Errorf("%+v: %v", unlimited, err)
 	}
 	split := Memory{Budget: 768 * mib, CacheBytes: 128 * mib}
-	err := split.ApplySeparate(1, 1, log)
+	err := split.CheckSeparateCache(1)
 	if err != nil {
 		t.Errorf("%+v: %v", split, err)
 	}

@@ -1,6 +1,7 @@
 package etcdflags
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -69,8 +70,9 @@ func readFile(path string) (entries []settings.Entry, warnings []string, err err
 	return slices.DeleteFunc(entries, func(e settings.Entry) bool { return e.Null }), warnings, err
 }
 
-// file sets the flags from etcd's configuration file. As in etcd, other flags and variables of etcd
-// are ignored then, and so are unknown keys. It records both in c. Quartet's own flags still count.
+// file sets the flags from etcd's configuration file. As in etcd, other flags and variables of etcd are ignored then, and
+// so are unknown keys. It records both in c. Quartet's own flags still count. So does a flag that opens the port to every
+// site, because a file cannot do that.
 func (f *Flags) file(path string, c *Config) (problems []error) {
 	entries, warnings, err := readFile(path)
 	if err != nil {
@@ -80,7 +82,9 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 		c.warn("%s: %s", path, warning)
 	}
 	for _, row := range table {
-		if set := f.fs.Lookup(row.name); set.Changed && row.name != "config-file" {
+		set := f.fs.Lookup(row.name)
+		opens := settings.OpensToEverySite(set) && !slices.ContainsFunc(entries, func(e settings.Entry) bool { return listsOrigins(e, set) })
+		if set.Changed && row.name != "config-file" && !opens {
 			c.WithoutEffect = append(c.WithoutEffect, describe(set)+" beside --config-file")
 			_ = set.Value.Set(row.value) // the default is valid
 			set.Changed = false
@@ -103,10 +107,10 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 			c.warn("%s: unknown key %s is ignored", at, e.Key)
 		case !special && keyOf(name) != name:
 			c.warn("%s: key %s is ignored, as in etcd; the file has this setting under %s", at, e.Key, keyOf(name))
-		case isOwn(set.Name) && set.Changed:
+		case isOwn(set.Name) && set.Changed, settings.OpensToEverySite(set):
 		default:
 			c.Origins[set.Name] = at
-			err := f.setFromFile(set, e)
+			err := cmp.Or(f.setFromFile(set, e), settings.CheckFileValue(set))
 			row, _ := lookup(set.Name)
 			if err != nil && (isOwn(set.Name) || row.inAllVersions()) {
 				problems = append(problems, fmt.Errorf("%s: %w", at, err))
@@ -117,6 +121,12 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 		}
 	}
 	return problems
+}
+
+// listsOrigins reports whether an entry restricts a flag to particular sites. An ignored flag must not widen such a list.
+func listsOrigins(e settings.Entry, set *pflag.Flag) bool {
+	value := strings.Join(e.Values, ",")
+	return e.Key == set.Name && value != "" && !settings.AdmitsEverySite(value)
 }
 
 // setFromFile translates a value of the file to the syntax of its flag and sets the flag.
@@ -159,7 +169,9 @@ func (f *Flags) Print(out io.Writer) error {
 	var rows []settings.Row
 	f.fs.VisitAll(func(set *pflag.Flag) {
 		if !set.Hidden && !slices.Contains([]string{"help", "version", "config-file", "print-config"}, set.Name) {
-			rows = append(rows, settings.Row{Key: keyOf(set.Name), Flag: set})
+			// The defaults of Bitnami's image are settings, because they do not apply beside a file.
+			unset := !set.Changed && set.Value.String() == set.DefValue
+			rows = append(rows, settings.Row{Key: keyOf(set.Name), Flag: set, Unset: unset})
 		}
 	})
 	return settings.Write(out, rows)

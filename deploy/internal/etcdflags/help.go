@@ -21,7 +21,7 @@ var topics = []struct {
 		{"name", "default", "name of this member"},
 		{"data-dir", "", "data directory; empty selects <name>.etcd, which the container image places in /data if it cannot be created"},
 		{"wal-dir", "", "directory for a new Raft log, and of etcd's write-ahead log when the member starts on etcd's data; an existing log stays where it is"},
-		{"config-file", "", "configuration file in etcd's format (YAML or JSON); etcd's other flags and variables are then ignored"},
+		{"config-file", "", "configuration file in etcd's format (YAML or JSON); etcd's other flags and variables are then ignored, except for --cors=*"},
 		{"version", "false", "print the version and exit"},
 	}},
 	{"Addresses", "console-listen console-writes", []option{

@@ -15,6 +15,7 @@ func markProperties(fs *pflag.FlagSet) {
 	}
 	settings.Address.Mark(fs, "initial-cluster", "distributed-tracing-address", "discovery-endpoints", "discovery-proxy")
 	settings.Opaque.Mark(fs, "initial-cluster-token", "auth-token")
+	settings.WebOrigins.Mark(fs, "cors")
 	settings.Confidential.Mark(fs, "discovery", "discovery-password", "discovery-token", "discovery-user")
 	settings.Caseless.Mark(fs, "log-level", "log-format", "logger", "auto-compaction-mode", "initial-cluster-state", "metrics")
 	settings.Capitals.Mark(fs, "tls-min-version", "tls-max-version")

@@ -161,6 +161,20 @@ func Connect(c Config) (*Bus, error) {
 	return b, nil
 }
 
+// CheckURLs returns an error if a comma-separated list has a URL that Connect cannot parse. The error quotes no URL.
+func CheckURLs(list string) error {
+	for server := range strings.SplitSeq(list, ",") {
+		server = strings.TrimSpace(server)
+		if !strings.Contains(server, "://") {
+			server = "nats://" + server
+		}
+		if _, err := url.Parse(server); err != nil {
+			return errors.New("--nats: a URL is malformed; check its port, and percent-encode special characters in its password")
+		}
+	}
+	return nil
+}
+
 // onClosed replaces a connection that the library has closed permanently, which it does after any
 // server error that it does not know.
 func (b *Bus) onClosed(old *natsgo.Conn) {

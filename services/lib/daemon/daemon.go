@@ -120,7 +120,15 @@ func (p *process) addFlags(fs *pflag.FlagSet) {
 }
 
 func (p *process) validate() error {
-	return errors.Join(p.tls.Validate(), p.trace.Validate(), p.log.Validate())
+	return errors.Join(checkAddress("listen", p.listen), checkAddress("metrics-listen", p.metricsListen), p.tls.Validate(), p.trace.Validate(), p.log.Validate())
+}
+
+func checkAddress(flag, addr string) error {
+	err := socket.CheckAddress(addr)
+	if err != nil {
+		return fmt.Errorf("--%s=%s: %w; use host:port or unix:path", flag, addr, err)
+	}
+	return nil
 }
 
 // dialer reaches other daemons, with TLS if it is configured.

@@ -20,5 +20,7 @@
 //	  data-dir: /data
 //	  member-consensus: [10.0.0.1:2480, 10.0.0.2:2480]
 //
+// A flag declares its own spellings, prerequisite and secrets with a [Property], so this package knows no flag by name.
+//
 // All invalid settings are reported together. An error in the file includes its line number.
 package settings

@@ -93,14 +93,14 @@ func HideArguments(fs *pflag.FlagSet, args []string) []string {
 func CheckPasswords(fs *pflag.FlagSet) (err error) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		if !f.Hidden {
-			err = errors.Join(err, checkPassword(f, text(f)))
+			err = errors.Join(err, checkPassword(f, Text(f)))
 		}
 	})
 	return err
 }
 
-// text returns a flag's value. It joins a list with commas, which restores a password that was split at a comma.
-func text(f *pflag.Flag) string {
+// Text returns a flag's value. It joins a list with commas, which restores a password that was split at a comma.
+func Text(f *pflag.Flag) string {
 	if list, ok := f.Value.(interface{ GetSlice() []string }); ok {
 		return strings.Join(list.GetSlice(), ",")
 	}

@@ -25,6 +25,8 @@ const (
 	Opaque Property = "opaque"
 	// Confidential marks a value that is never shown.
 	Confidential Property = "secret"
+	// WebOrigins marks a list of the web sites that may use a port. A file cannot make it admit every site.
+	WebOrigins Property = "web-origins"
 
 	// EmptyVariable makes the flag's variable count as set although it is empty.
 	EmptyVariable Property = "empty-variable"

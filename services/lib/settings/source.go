@@ -1,6 +1,7 @@
 package settings
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -96,7 +97,7 @@ func (s *Source) write(out io.Writer) error {
 	var rows []Row
 	s.fs.VisitAll(func(f *pflag.Flag) {
 		if f.Name != fileFlag && f.Name != printFlag && f.Name != "help" {
-			rows = append(rows, Row{Key: s.command + "." + f.Name, Flag: f, Comment: s.origin(f.Name)})
+			rows = append(rows, Row{Key: s.command + "." + f.Name, Flag: f, Comment: s.origin(f.Name), Unset: s.origin(f.Name) == ""})
 		}
 	})
 	return Write(out, rows)
@@ -120,17 +121,18 @@ func (s *Source) fromFile() error {
 	}
 	var all []error
 	for _, e := range entries {
-		if s.origin(e.Key) != "" {
-			continue
-		}
 		at := fmt.Sprintf("%s:%d", s.file, e.Line)
-		if s.fs.Lookup(e.Key) == nil || e.Key == fileFlag || e.Key == printFlag {
+		f := s.fs.Lookup(e.Key) // the key may be an alias
+		switch {
+		case f != nil && s.origin(f.Name) != "":
+		case f == nil || f.Name == fileFlag || f.Name == printFlag:
 			all = append(all, fmt.Errorf("%s: %s has no flag --%s; `quartet %s --help` lists its flags; put the flags of another command in a section named after that command", at, s.command, e.Key, s.command))
-			continue
-		}
-		s.from[e.Key] = at
-		if err := Set(s.fs, e.Key, e.Values); err != nil {
-			all = append(all, fmt.Errorf("%s: %w", at, err))
+		default:
+			s.from[f.Name] = at
+			fileProperty.Set(s.fs, f.Name, at)
+			if err := cmp.Or(Set(s.fs, f.Name, e.Values), CheckFileValue(f)); err != nil {
+				all = append(all, fmt.Errorf("%s: %w", at, err))
+			}
 		}
 	}
 	return errors.Join(all...)
@@ -146,7 +148,7 @@ func (s *Source) entries() (entries []Entry, others []string, err error) {
 		case under && section == s.command:
 			e.Key = name
 			own = append(own, e)
-		case !under && slices.Contains(Commands, section): // an empty section
+		case !under && e.Null && slices.Contains(Commands, section): // an empty section; with a value, it is a flag such as --nats
 		case !under || !slices.Contains(Commands, section):
 			shared = append(shared, e)
 		default:

@@ -72,6 +72,18 @@ func split(addr string) (network, address string) {
 	return "tcp", addr
 }
 
+// CheckAddress returns an error unless addr has a form that Listen accepts. It resolves no host names.
+func CheckAddress(addr string) error {
+	if network, _ := split(addr); network == "unix" || addr == "" {
+		return nil
+	}
+	_, port, err := net.SplitHostPort(addr)
+	if err == nil {
+		_, err = net.LookupPort("tcp", port)
+	}
+	return err
+}
+
 // IsLocal reports whether only this machine reaches a listener on host:port or unix:path. It resolves no names.
 func IsLocal(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr) // a malformed address has no host
