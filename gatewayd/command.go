@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/services/bus/nats"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
@@ -23,7 +22,7 @@ func Command() *cobra.Command {
 	cfg.RootPassword = os.Getenv("QUARTET_GATEWAYD_ROOT_PASSWORD") // no flag, which --print-config and the process list would show
 	var cmd *cobra.Command
 	cmd = daemon.Command("gatewayd", "Run a gateway that serves the etcd v3 API", &cfg, func(env daemon.Env) (daemon.Service, error) {
-		cmd.Flags().Visit(func(f *pflag.Flag) { cfg.specified = append(cfg.specified, f.Name) })
+		cfg.specified = specifiedFlags(cmd.Flags())
 		cfg.MemoryBudget = memoryPolicy.Apply(cfg.MemoryBudget, env.Log)
 		deps := Deps{Log: env.Log, Metrics: env.Metrics, Gatherer: env.Gatherer, Dialer: env.Dialer}
 		if cfg.NATS != "" {
@@ -36,7 +35,7 @@ func Command() *cobra.Command {
 		}
 		return New(cfg.Config, deps)
 	})
-	for _, name := range inherit.Flags {
+	for _, name := range publishedFlags.Inherited {
 		cmd.Flag(name).Usage += "; if not set, the members' value applies"
 	}
 	// Whoever adds a gateway names a cluster, and need not know which daemon answers for it; and may
@@ -46,6 +45,13 @@ func Command() *cobra.Command {
 		return pflag.NormalizedName(cmp.Or(aliases[name], name))
 	})
 	return cmd
+}
+
+// specifiedFlags returns the flags that have been set, by name.
+func specifiedFlags(fs *pflag.FlagSet) map[string]*pflag.Flag {
+	flags := map[string]*pflag.Flag{}
+	fs.Visit(func(f *pflag.Flag) { flags[f.Name] = f })
+	return flags
 }
 
 // commandConfig is the Config of a gateway that has its process to itself.

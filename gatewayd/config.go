@@ -8,6 +8,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/authn"
+	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/settings"
 )
@@ -66,8 +67,10 @@ type Config struct {
 	// gateway then also refuses to serve if it lacks a guard on access that the members have. Inherit has no flag. Command
 	// sets it, and exempts the flags that the user has specified.
 	Inherit bool
-	// specified names the flags that the command line, the environment or the configuration file has set.
-	specified []string
+	// specified has the flags that the command line, the environment or the configuration file has set, by name.
+	specified map[string]*pflag.Flag
+	// guards is nil without Inherit.
+	guards *guardCheck
 	// guardsPassed is guardCheck.passed, or nil without Inherit.
 	guardsPassed <-chan struct{}
 
@@ -239,6 +242,11 @@ func (c *Config) AddFlags(fs *pflag.FlagSet) {
 	settings.Milliseconds.Mark(fs, "election-timeout")
 	settings.ContentVariable.Mark(fs, "root-password-file")
 	settings.Variable.Set(fs, "initial-keys", "QUARTET_INITIAL_KEYS") // the name in Compose
+	inherit.Inherited.Mark(fs, "auth-token", "auth-token-ttl", "bcrypt-cost", "cors", "election-timeout", "learner-watches", "without-json",
+		"grpc-keepalive-interval", "grpc-keepalive-min-time", "grpc-keepalive-timeout", "max-concurrent-streams", "max-request-bytes", "max-txn-ops",
+		"watch-progress-notify-interval", "watch-progress-on-handover")
+	// The first two need local files or names, and the last follows from the election timeout.
+	inherit.Compared.Mark(fs, "client-cert-auth", "host-whitelist", "request-timeout")
 }
 
 // RequestBytesCeiling is the largest valid RequestBytesMax. A command must fit in a message between daemons.

@@ -229,12 +229,13 @@ func (g *Gatewayd) serve(ctx context.Context) error {
 	selector.Gateway.Settings = c.registeredSettings()
 	var guard daemon.Stage
 	if c.Inherit {
-		check := newGuardCheck(c, selector.Gateway, g.directory)
+		check := newGuardCheck(c, selector.Gateway, g.directory, g.log)
 		err = check.start(ctx)
 		if err != nil {
 			return err
 		}
 		guard = daemon.Stage{check.run}
+		c.guards = check
 		c.guardsPassed = check.passed
 	}
 	stages, ready, err := wire(c, g.deps, g.directory, g.reach, g.listeners, selector, id, logs)

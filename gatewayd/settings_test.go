@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/inherit"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/cluster"
 )
@@ -24,7 +23,7 @@ func TestEverySettingIsInherited(t *testing.T) {
 	m.WatchProgressInterval, m.WatchProgressOnHandover, m.LearnerWatches = time.Second, true, true
 	m.WithoutJSON, m.CORS = true, []string{"https://b", "https://a"}
 	want := m.settings()
-	for _, name := range inherit.Flags {
+	for _, name := range publishedFlags.Inherited {
 		if name != "auth-token" && want[name] == DefaultConfig().settings()[name] {
 			t.Errorf("the test does not change --%s", name)
 		}
@@ -36,7 +35,7 @@ func TestEverySettingIsInherited(t *testing.T) {
 
 func TestOwnValuesStay(t *testing.T) {
 	own := DefaultConfig()
-	own.TxnOpsMax, own.specified = 5, []string{"bcrypt-cost"}
+	own.TxnOpsMax, own.specified = 5, parsed(t, "--bcrypt-cost=10").specified
 	got := inherited(own, map[string]string{
 		"max-txn-ops": "500", "bcrypt-cost": "4", "client-cert-auth": "true", "a-later-flag": "1",
 		"max-request-bytes": "999999999", "election-timeout": "1ms", "max-concurrent-streams": "many", "auth-token": "jwt,sign-method=HS256",

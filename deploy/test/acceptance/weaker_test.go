@@ -1,14 +1,20 @@
 package acceptance
 
 import (
+	"errors"
+	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gorilla/websocket"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 )
 
 const strictHosts = "--host-whitelist=127.0.0.1"
@@ -57,30 +63,115 @@ func (a addedGateways) refuses(name string) {
 	}
 }
 
-func TestWeakerGatewayServesUntilAllMembersAreStricter(t *testing.T) {
+// restart restarts a member with further flags.
+func (a addedGateways) restart(name string, flags ...string) {
+	a.t.Helper()
+	ctx := slowContext(a.t)
+	err := a.tg.Terminate(ctx, name)
+	if err == nil {
+		err = a.tg.RestartWith(name, flags...)
+	}
+	if err == nil {
+		err = a.tg.WaitHealthy(ctx, name)
+	}
+	if err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+func TestWeakerGatewaysExitOneByOneAfterAllMembersAreStricter(t *testing.T) {
 	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
-		a, ctx := addedGateways{t, tg, tg.Members()[0].Peer}, slowContext(t)
-		running := a.start("running")
+		a := addedGateways{t, tg, tg.Members()[0].Peer}
+		first := a.start("first", "--registration-ttl=2s")
+		second := a.start("second") // its turn comes after the end of the test
 		for i, m := range tg.Members() {
-			a.serves(running)
-			err := tg.Terminate(ctx, m.Name)
-			if err == nil {
-				err = tg.RestartWith(m.Name, strictHosts)
-			}
-			if err == nil {
-				err = tg.WaitHealthy(ctx, m.Name)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			a.serves(first)
+			a.serves(second)
+			a.restart(m.Name, strictHosts)
 			if i == 1 {
 				a.start("late")
 				a.refuses("late")
 			}
 		}
-		a.refuses("running")
+		a.refuses("first")
+		eventually(slowContext(t), t, "the second gateway waits for a later turn", func() bool { return strings.Contains(tg.Log("second"), "in=2m0s") })
+		a.serves(second)
 		a.serves(a.start("chosen", "--host-whitelist=*"))
+	}, harness.Compact)
+}
+
+// pageWatches opens a watch as a web page does. It returns nil if the gateway refuses the page.
+func pageWatches(t *testing.T, address, origin string) *websocket.Conn {
+	t.Helper()
+	header := http.Header{"Origin": {origin}, "User-Agent": {"Mozilla/5.0"}}
+	conn, response, err := new(websocket.Dialer).DialContext(slowContext(t), "ws://"+address+"/v3/watch", header)
+	if response != nil {
+		_ = response.Body.Close()
+	}
+	if errors.Is(err, websocket.ErrBadHandshake) {
+		return nil
+	}
+	if err == nil {
+		t.Cleanup(func() { _ = conn.Close() })
+		deadline, _ := slowContext(t).Deadline()
+		err = errors.Join(conn.SetReadDeadline(deadline), conn.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"YQ=="}}`)))
+	}
+	if err == nil {
+		_, _, err = conn.ReadMessage()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return conn
+}
+
+func TestRunningGatewaysAdoptStricterGuards(t *testing.T) {
+	t.Parallel()
+	const kept, dropped = "https://app.example", "https://old.example"
+	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
+		member, ctx := tg.Members()[0], slowContext(t)
+		a := addedGateways{t, tg, member.Peer}
+		a.restart(member.Name, "--cors="+kept+","+dropped)
+		watches := map[string][]*websocket.Conn{}
+		gateways := []string{a.start("first"), a.start("second")}
+		for _, address := range gateways {
+			a.serves(address)
+			for _, origin := range []string{kept, dropped} {
+				watches[origin] = append(watches[origin], pageWatches(t, address, origin))
+			}
+		}
+		expect := func(origin string, receives bool) {
+			t.Helper()
+			newUsers(t, tg).must(tg.client.Put(ctx, "a", "value"))
+			for _, conn := range watches[origin] {
+				_, message, err := conn.ReadMessage()
+				if strings.Contains(string(message), `"events"`) != receives || os.IsTimeout(err) {
+					t.Errorf("the watch of %s has received %s, %v", origin, message, err)
+				}
+			}
+		}
+		adopt := func(flag, refused string) {
+			t.Helper()
+			a.restart(member.Name, flag)
+			for _, address := range gateways {
+				eventually(ctx, t, "the gateway refuses "+refused, func() bool { return pageWatches(t, address, refused) == nil })
+				a.serves(address)
+			}
+			expect(refused, false)
+		}
+		adopt("--cors="+kept, dropped)
+		expect(kept, true)
+		for _, name := range []string{"first", "second"} {
+			eventually(ctx, t, name+" publishes its new guard", func() bool {
+				status, err := gatewaypb.NewOverviewClient(tg.client.ActiveConnection()).Get(ctx, &gatewaypb.GetRequest{})
+				return err == nil && slices.ContainsFunc(status.Gateways, func(g *gatewaypb.Gateway) bool {
+					return g.Name == name && len(g.Weaknesses)+len(g.Differences) == 0
+				})
+			})
+		}
+		watches[kept] = []*websocket.Conn{pageWatches(t, gateways[0], kept)}
+		adopt("--enable-grpc-gateway=false", kept)
 	}, harness.Compact)
 }
 

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/browser"
 )
@@ -15,6 +17,8 @@ type access struct {
 	namesUsers func() bool
 	refusals   *browser.Refusals
 	next       http.Handler
+	narrowed   atomic.Pointer[Config]
+	calls      sync.Map // the keys are of type *call
 }
 
 func newAccess(c Config, namesUsers func() bool, next http.Handler) *access {
@@ -36,15 +40,22 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
 		return
 	}
+	isAPI := strings.HasPrefix(r.URL.Path, "/v3/")
+	if isAPI {
+		var done func()
+		r, done = a.track(r)
+		defer done()
+	}
+	config := a.current()
 	switch origin := r.Header.Get("Origin"); {
-	case slices.Contains(a.config.CORS, "*"):
+	case slices.Contains(config.CORS, "*"):
 		allowOrigin(w, "*")
-	case origin != "" && listsOrigin(a.config.CORS, origin):
+	case origin != "" && listsOrigin(config.CORS, origin):
 		allowOrigin(w, origin)
-	case !strings.HasPrefix(r.URL.Path, "/v3/") && !strings.HasPrefix(r.URL.Path, "/debug/pprof/"):
+	case !isAPI && !strings.HasPrefix(r.URL.Path, "/debug/pprof/"):
 		// The other routes are for monitoring, whose programs may look like a browser.
 	case browser.CrossOrigin(r):
-		a.refusals.Origin(w, r, a.config.CORS)
+		a.refusals.Origin(w, r, config.CORS)
 		return
 	case browser.Sent(r) && !a.config.Hosts.Trust(r):
 		a.refusals.Host(w, r, browser.Hostname(r))
@@ -52,6 +63,10 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.Method == http.MethodOptions {
 		w.WriteHeader(http.StatusOK)
+		return
+	}
+	if isAPI && config.WithoutJSON {
+		http.NotFound(w, r)
 		return
 	}
 	a.next.ServeHTTP(w, r)

@@ -42,16 +42,16 @@ func Abbreviate(settings map[string]string) map[string]string {
 
 // Differences returns one sentence for each setting in which the gateway differs from a member. A setting that no
 // member has is compared with the registered gateways.
-func Differences(view cluster.View, g *logpb.Gateway, registered []*logpb.Gateway) []string {
+func (f Flags) Differences(view cluster.View, g *logpb.Gateway, registered []*logpb.Gateway) []string {
 	var all []string
-	for _, flag := range slices.Concat(Flags, ComparedFlags) {
+	for _, flag := range slices.Concat(f.Inherited, f.Compared) {
 		own, ok := g.Settings[flag]
 		if !ok {
 			continue
 		}
 		var elsewhere string
 		if members := atMembers(view, flag); len(members) > 0 {
-			elsewhere = fromMembers(g, flag, members)
+			elsewhere = f.fromMembers(g, flag, members)
 		} else {
 			elsewhere = describeOthers(own, "gateway", atOtherGateways(g, flag, registered))
 		}
@@ -69,7 +69,7 @@ func Differences(view cluster.View, g *logpb.Gateway, registered []*logpb.Gatewa
 
 // fromMembers describes the members that differ from a gateway, with a remedy if one flag of the gateway is at fault.
 // A member's own gateway that agrees with most members has no difference, so that a report names only the exceptions.
-func fromMembers(g *logpb.Gateway, flag string, members []holder) string {
+func (f Flags) fromMembers(g *logpb.Gateway, flag string, members []holder) string {
 	for i := range members {
 		members[i].value = Brief(members[i].value)
 	}
@@ -78,7 +78,7 @@ func fromMembers(g *logpb.Gateway, flag string, members []holder) string {
 	switch {
 	case own == common && !g.Separate:
 		return ""
-	case own == common || !g.Separate || !slices.Contains(Flags, flag):
+	case own == common || !g.Separate || !slices.Contains(f.Inherited, flag):
 		return text
 	case strings.HasPrefix(common, "jwt,sign-method=HS"):
 		return text + "; give the gateway the members' flag and shared key"

@@ -7,8 +7,9 @@
 // inheritance needs no quorum, store or registration. A member without a gateway sends only its election timeout and its
 // payload limit.
 //
-// A gateway inherits once, before it serves clients. If the members disagree, it takes the most common value. Gateways
-// never inherit from each other, because a value would then outlive the flag that has set it.
+// A gateway inherits before it serves clients. If the members disagree, it takes the most common value, but the strictest
+// value of a guard. Later it only adopts stricter guards (adopt.go). Gateways never inherit from each other, because a
+// value would then outlive the flag that has set it.
 //
 // # Differences
 //
@@ -20,8 +21,9 @@
 // A guard is a setting that protects a client port. Each gateway, also inside a member, registers the set of what each
 // guard admits. A guard is weaker if it admits something that another gateway refuses.
 //
-// A weaker guard is reported. A separate gateway also refuses to serve with it, if the guard keeps clients out and the
-// operator has not set its flag (enforce.go). For that check, each member adds its guards to its status.
+// Each guard is one row in table.go. A weaker guard is reported. A separate gateway also refuses to serve with it, if the
+// guard keeps clients out and neither a flag nor a variable has set it (enforce.go). For that check, each member adds its
+// guards to its status.
 package inherit
 
 import (
@@ -32,20 +34,35 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/lib/clock"
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
-// Flags are inherited and compared.
-var Flags = []string{
-	"auth-token", "auth-token-ttl", "bcrypt-cost", "cors", "election-timeout",
-	"grpc-keepalive-interval", "grpc-keepalive-min-time", "grpc-keepalive-timeout", "learner-watches",
-	"max-concurrent-streams", requestBytes, "max-txn-ops",
-	"watch-progress-notify-interval", "watch-progress-on-handover", "without-json",
-}
+// The properties of a gateway's flags. The gateway publishes the values of these flags.
+const (
+	// Inherited marks a flag that is inherited and compared.
+	Inherited settings.Property = "inherited"
+	// Compared marks a flag that is only compared.
+	Compared settings.Property = "compared"
+)
 
-// ComparedFlags are only compared. The first two need local files or names, and the last follows from the election timeout.
-var ComparedFlags = []string{"client-cert-auth", "host-whitelist", "request-timeout"}
+// Flags names the flags that have one of these properties.
+type Flags struct{ Inherited, Compared []string }
+
+// FlagsOf returns the Flags of a gateway's flag set.
+func FlagsOf(fs *pflag.FlagSet) (flags Flags) {
+	fs.VisitAll(func(f *pflag.Flag) {
+		if Inherited.Of(f) {
+			flags.Inherited = append(flags.Inherited, f.Name)
+		} else if Compared.Of(f) {
+			flags.Compared = append(flags.Compared, f.Name)
+		}
+	})
+	return flags
+}
 
 const (
 	requestBytes = "max-request-bytes"
@@ -97,14 +114,14 @@ func decided(view cluster.View) bool {
 	return len(heard) == len(view.Members)
 }
 
-// Offered returns the most common value of each of Flags among the members, with two exceptions:
+// Offered returns the most common value of each inherited flag among the members, with two exceptions:
 //
 //   - Members do not publish an empty --cors, so origins are offered only if most members with a gateway list some.
 //   - If the members have no limit for requests and their log cannot take one of requestBytesMax, the result has the
 //     largest limit that fits.
-func Offered(view cluster.View, requestBytesMax int) map[string]string {
+func (f Flags) Offered(view cluster.View, requestBytesMax int) map[string]string {
 	values := make(map[string]string)
-	for _, name := range Flags {
+	for _, name := range f.Inherited {
 		if holders := atMembers(view, name); len(holders) > 0 {
 			values[name] = mostCommon(holders)
 		}

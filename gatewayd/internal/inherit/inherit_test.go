@@ -34,7 +34,7 @@ func TestOriginsOfAMinorityAreNotOffered(t *testing.T) {
 		for _, m := range view.Members[:listing] {
 			m.Status.ClientSettings["cors"] = "https://a"
 		}
-		if got := Offered(view, 1)["cors"]; got != want {
+		if got := flags.Offered(view, 1)["cors"]; got != want {
 			t.Errorf("%d of 3 members list an origin, and %q is offered", listing, got)
 		}
 	}
@@ -49,7 +49,7 @@ func TestMostCommonValueIsOffered(t *testing.T) {
 		"2 down 2": {"2", true}, "down down 3": {"3", false}, "1 2 down": {"1", false}, "old old down": {"", false},
 	} {
 		view := viewOf(requestBytes, strings.Fields(members)...)
-		if got := Offered(view, 1)[requestBytes]; got != want.value || decided(view) != want.decided {
+		if got := flags.Offered(view, 1)[requestBytes]; got != want.value || decided(view) != want.decided {
 			t.Errorf("members %s offer %q, decided: %t", members, got, decided(view))
 		}
 	}
@@ -58,14 +58,14 @@ func TestMostCommonValueIsOffered(t *testing.T) {
 func TestRequestsFitTheLowestPayloadLimit(t *testing.T) {
 	view := viewOf("", "old", "old", "old")
 	view.Members[0].Status.PayloadBytesMax, view.Members[1].Status.PayloadBytesMax = 4<<20, 2<<20
-	if got := Offered(view, 1<<20); len(got) != 0 {
+	if got := flags.Offered(view, 1<<20); len(got) != 0 {
 		t.Errorf("a limit that fits is replaced with %v", got)
 	}
-	fitting := Offered(view, 3<<20)
-	if fitting[requestBytes] != "2031616" || Differences(view, &logpb.Gateway{Settings: fitting}, nil) != nil {
+	fitting := flags.Offered(view, 3<<20)
+	if fitting[requestBytes] != "2031616" || flags.Differences(view, &logpb.Gateway{Settings: fitting}, nil) != nil {
 		t.Errorf("a limit that does not fit is replaced with %v", fitting)
 	}
-	got := Differences(view, &logpb.Gateway{Settings: map[string]string{requestBytes: "3000000"}}, nil)
+	got := flags.Differences(view, &logpb.Gateway{Settings: map[string]string{requestBytes: "3000000"}}, nil)
 	if len(got) != 1 || !strings.Contains(got[0], "member m2 takes at most 2031616 with --payload-bytes-max=2097152") {
 		t.Errorf("the differences are %q", got)
 	}
@@ -95,7 +95,7 @@ func TestDifferences(t *testing.T) {
 		if c.want != "" {
 			want = []string{"--auth-token is a, but " + c.want}
 		}
-		if got := Differences(viewOf(flag, strings.Fields(c.members)...), self, registered); !slices.Equal(got, want) {
+		if got := flags.Differences(viewOf(flag, strings.Fields(c.members)...), self, registered); !slices.Equal(got, want) {
 			t.Errorf("members %q, gateways %q: got %q, want %q", c.members, c.gateways, got, want)
 		}
 	}
@@ -107,7 +107,7 @@ func TestLongValuesStayComparable(t *testing.T) {
 	if size := len(g.Settings["cors"]); size > 2*valueBytesMax {
 		t.Errorf("the registration has a value of %d bytes", size)
 	}
-	if same, other := Differences(viewOf("cors", long+"a"), g, nil), Differences(viewOf("cors", long+"b"), g, nil); same != nil || other == nil {
+	if same, other := flags.Differences(viewOf("cors", long+"a"), g, nil), flags.Differences(viewOf("cors", long+"b"), g, nil); same != nil || other == nil {
 		t.Errorf("the same value gives %q, and another %q", same, other)
 	}
 }
@@ -121,4 +121,9 @@ func TestKeyIsWithdrawnOnceNoMemberHasIt(t *testing.T) {
 			t.Errorf("with the members %s, the key is withdrawn: %t", members, !want)
 		}
 	}
+}
+
+var flags = Flags{
+	Inherited: []string{"auth-token", "cors", "election-timeout", requestBytes, "max-txn-ops"},
+	Compared:  []string{"client-cert-auth", "host-whitelist", "request-timeout"},
 }

@@ -12,8 +12,9 @@ import (
 // Reporter logs the differences of the local gateway.
 type Reporter struct {
 	// Self needs Name, ClientUrls, Separate and Settings.
-	Self *logpb.Gateway
-	Log  *slog.Logger
+	Self  *logpb.Gateway
+	Flags Flags
+	Log   *slog.Logger
 
 	logged []string
 	// registered has the last known gateways.
@@ -26,7 +27,7 @@ func (r *Reporter) Compare(view cluster.View, registered []*logpb.Gateway) {
 	if registered != nil {
 		r.registered = registered
 	}
-	now := Differences(view, r.Self, r.registered)
+	now := r.Flags.Differences(view, r.Self, r.registered)
 	for _, difference := range now {
 		if !slices.Contains(r.logged, difference) {
 			r.Log.Warn("a setting differs within the cluster; clients may get different results from different endpoints", "difference", difference)

@@ -102,7 +102,7 @@ func TestRemedyFitsTheTrouble(t *testing.T) {
 		c.change(&a)
 		view, _ := votersIn("r")
 		var all findings
-		summarize(view, []answers{a}, &all)
+		new(Server).summarize(view, []answers{a}, &all)
 		found := all.List
 		if len(found) != 1 || found[0].Severity != c.severity || !strings.HasPrefix(found[0].Remedy, c.want) || destructive.MatchString(found[0].Remedy) {
 			t.Errorf("%s: the findings are %v, want a %s whose remedy begins with %q", name, found, c.severity, c.want)

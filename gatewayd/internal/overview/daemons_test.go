@@ -51,7 +51,7 @@ func TestOnlyOneLessorIsPrimary(t *testing.T) {
 	view := cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1}}, {Member: &consensuspb.Member{Id: 2}}}}
 	successor := &leasepb.Status{MemberId: 2, Primary: true, Claim: 9}
 	for name, previous := range map[string]*leasepb.Status{"dead": nil, "relaying": successor, "deposed": {MemberId: 1, Primary: true, Claim: 5}} {
-		members := summarize(view, []answers{{lent: previous}, {lent: successor}}, &findings{}).Members
+		members := new(Server).summarize(view, []answers{{lent: previous}, {lent: successor}}, &findings{}).Members
 		if members[0].Lessor || !members[1].Lessor {
 			t.Errorf("after a %s primary: %v", name, members)
 		}

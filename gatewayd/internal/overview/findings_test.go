@@ -36,7 +36,7 @@ func TestFindingsOfAMemberWhoseDaemonsRespond(t *testing.T) {
 		a := answers{ordered: &consensuspb.Status{Leader: 1}, kept: &storepb.Status{QuotaBytes: 100}, lent: &leasepb.Status{}}
 		c.change(&a)
 		var found findings
-		summary := summarize(cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1, Log: 1}}}}, []answers{a}, &found)
+		summary := new(Server).summarize(cluster.View{Members: []cluster.Member{{Member: &consensuspb.Member{Id: 1, Log: 1}}}}, []answers{a}, &found)
 		found.addSpace(summary.Members[0], a)
 		var got []string
 		for _, f := range found.Sorted() {

@@ -53,6 +53,8 @@ type Directory interface {
 
 // Server is the Overview service.
 type Server struct {
+	// Flags are the settings that are compared.
+	Flags     inherit.Flags
 	Directory Directory
 	// Reports is the Read method of fleet.Exchange.
 	Reports func(ctx context.Context, withLoads bool) (fleet.Reports, error)
@@ -108,7 +110,7 @@ func (s *Server) collect(ctx context.Context, withLoads bool) *gatewaypb.Cluster
 	reports, _ := s.Reports(ctx, withLoads) // one store is enough
 	asked.Wait()
 	var found, ofMembers findings
-	summary := summarize(view, all, &ofMembers)
+	summary := s.summarize(view, all, &ofMembers)
 	summary.Outages = outagesOf(reports.States)
 	if readErr != nil {
 		summary.Advice = advice(view, all)
@@ -212,7 +214,7 @@ func (s *Server) staysEjected(ctx context.Context, member uint64) bool {
 
 // summarize returns the figures of the cluster and the state of each member, and adds the members' troubles and the alarms
 // to found. all has the responses of view.Members.
-func summarize(view cluster.View, all []answers, found *findings) *gatewaypb.Cluster {
+func (s *Server) summarize(view cluster.View, all []answers, found *findings) *gatewaypb.Cluster {
 	c := &gatewaypb.Cluster{Id: hex(view.ClusterID), Term: uint64(view.Term), Epoch: uint64(view.Epoch), History: view.HistoryID, Collected: time.Now().Unix()}
 	c.Leadership = view.Leadership()
 	var commit uint64
@@ -258,7 +260,7 @@ func summarize(view cluster.View, all []answers, found *findings) *gatewaypb.Clu
 	for _, g := range furthest.Gateways {
 		c.Gateways = append(c.Gateways, &gatewaypb.Gateway{Name: g.Name, Member: names[g.Member], ClientUrls: withoutPasswords(g.ClientUrls), Watchers: g.Watchers})
 		c.Gateways[len(c.Gateways)-1].Separate = g.Separate
-		c.Gateways[len(c.Gateways)-1].Differences = inherit.Differences(view, g, furthest.Gateways)
+		c.Gateways[len(c.Gateways)-1].Differences = s.Flags.Differences(view, g, furthest.Gateways)
 		c.Gateways[len(c.Gateways)-1].Weaknesses = slices.Sorted(maps.Values(inherit.Weaknesses(g, furthest.Gateways)))
 	}
 	for _, a := range furthest.Alarms {

@@ -16,7 +16,7 @@ func TestSummaryExplainsRepairs(t *testing.T) {
 	}
 	running := answers{ordered: &consensuspb.Status{}, kept: &storepb.Status{Fenced: "bad\n\x1bblock", Transfer: "copying", Kept: []string{"old"}}}
 	wiped := answers{inquiry: &consensuspb.InquireResponse{Waits: "no leader"}}
-	c := summarize(view, []answers{running, wiped, wiped}, &findings{})
+	c := new(Server).summarize(view, []answers{running, wiped, wiped}, &findings{})
 	for _, text := range []struct{ got, want string }{
 		{c.Members[0].Trouble, "fenced: bad block; copying"},
 		{c.Members[0].RunningRepair, "state transfer: copying"},
@@ -28,7 +28,7 @@ func TestSummaryExplainsRepairs(t *testing.T) {
 		}
 	}
 	outdated := answers{ordered: &consensuspb.Status{Unlisted: []string{"m4"}}}
-	warning := summarize(view, []answers{outdated, wiped, wiped}, &findings{}).Members[0].Warning
+	warning := new(Server).summarize(view, []answers{outdated, wiped, wiped}, &findings{}).Members[0].Warning
 	if !strings.Contains(warning, "m4") {
 		t.Errorf("the warning is %q", warning)
 	}

@@ -138,6 +138,9 @@ func flatten(all []Entry, key string, node *yaml.Node) []Entry {
 	}
 }
 
+// clearedProperty marks a list that a file has set to []. Unlike the value "", that does not keep a gateway from inheriting.
+const clearedProperty Property = "cleared"
+
 // Set gives a flag the values of an entry. It refuses several values for a flag that would keep only the last.
 func Set(fs *pflag.FlagSet, flag string, values []string) error {
 	if len(values) > 1 && !isList(fs.Lookup(flag)) {
@@ -145,6 +148,7 @@ func Set(fs *pflag.FlagSet, flag string, values []string) error {
 	}
 	if list, ok := fs.Lookup(flag).Value.(pflag.SliceValue); ok && len(values) == 0 {
 		fs.Lookup(flag).Changed = true
+		clearedProperty.Mark(fs, flag)
 		return list.Replace(nil)
 	}
 	for _, v := range values {

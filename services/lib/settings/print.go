@@ -71,7 +71,8 @@ func (r Row) format(name, indent string) (string, error) {
 // one value, because the password may span several items.
 func node(f *pflag.Flag) *yaml.Node {
 	list, ok := f.Value.(interface{ GetSlice() []string })
-	if !ok || checkPassword(f, Text(f)) != nil {
+	chosenEmpty := f.Changed && Text(f) == "" && !clearedProperty.Of(f)
+	if !ok || chosenEmpty || checkPassword(f, Text(f)) != nil {
 		return scalar(Hide(f, Text(f)))
 	}
 	seq := &yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
