@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/quartet-kv/quartet/deploy/internal/envcheck"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/lib/settings"
@@ -97,13 +98,13 @@ func TestCheckEnvKnowsTheVariablesOfCompose(t *testing.T) {
 		used[m[1]] = true
 	}
 	check := readComposeFile(t, composeFiles[""])["check"]
-	for _, p := range protections[1:] {
-		if !used[p.variable] || check.Environment[p.variable] != "${"+p.variable+":-}" {
-			t.Errorf("the service check does not get %s", p.variable)
+	for _, p := range envcheck.Protections[1:] {
+		if !used[p.Variable] || check.Environment[p.Variable] != "${"+p.Variable+":-}" {
+			t.Errorf("the service check does not get %s", p.Variable)
 		}
-		delete(used, p.variable)
+		delete(used, p.Variable)
 	}
-	got := slices.Sorted(slices.Values(otherVariables))
+	got := slices.Sorted(slices.Values(envcheck.OtherVariables))
 	want := slices.Sorted(maps.Keys(used))
 	if !slices.Equal(got, want) {
 		t.Errorf("otherVariables is\n%s, want\n%s", got, want)
@@ -114,7 +115,7 @@ func TestCheckEnvRecognizesEachTLSFlag(t *testing.T) {
 	var flags pflag.FlagSet
 	new(gatewayd.TLS).AddFlags(&flags)
 	flags.VisitAll(func(f *pflag.Flag) {
-		_, found := findProtection(settings.VariableName("ETCD_", f.Name), false)
+		_, found := envcheck.FindProtection(settings.VariableName("ETCD_", f.Name), false)
 		if !found && f.Name != "self-signed-cert-validity" {
 			t.Errorf("protections lacks --%s", f.Name)
 		}
@@ -136,20 +137,20 @@ func TestProtectionsReachEachProfile(t *testing.T) {
 	}
 	for prefix, path := range composeFiles {
 		services := readComposeFile(t, path)
-		for _, p := range protections[1:] {
-			flag := strings.ToLower(strings.ReplaceAll(namePrefix.ReplaceAllString(p.variable, ""), "_", "-"))
+		for _, p := range envcheck.Protections[1:] {
+			flag := strings.ToLower(strings.ReplaceAll(envcheck.NamePrefix.ReplaceAllString(p.Variable, ""), "_", "-"))
 			for _, server := range []string{"gatewayd", "single", "member-1", "member-2", "member-3"} {
 				t.Run(prefix+server+"/"+flag, func(t *testing.T) {
 					switch {
 					case values[flag] != "":
-						services[prefix+server].requireSetting(t, p.variable, flag, values[flag])
+						services[prefix+server].requireSetting(t, p.Variable, flag, values[flag])
 					case server == "gatewayd":
-						if !strings.Contains(fmt.Sprint(services[prefix+"backup"]), "${"+p.variable) {
+						if !strings.Contains(fmt.Sprint(services[prefix+"backup"]), "${"+p.Variable) {
 							t.Error("the variable has no test value, and the backup does not use it")
 						}
 					default:
-						out, passed := services[prefix+"check-members"].check(t, map[string]string{".env": p.variable + "=x"})
-						if passed || !strings.Contains(out, p.variable+" asks for a backup") {
+						out, passed := services[prefix+"check-members"].check(t, map[string]string{".env": p.Variable + "=x"})
+						if passed || !strings.Contains(out, p.Variable+" asks for a backup") {
 							t.Errorf("the check printed %s", out)
 						}
 					}
@@ -183,9 +184,9 @@ func (s composeService) requireSetting(t *testing.T, variable, flag, value strin
 
 func TestCheckEnvNamesTheRightVariable(t *testing.T) {
 	check := readComposeFile(t, composeFiles[""])["check"]
-	for _, p := range protections[1:] {
-		v := p.variable
-		stem := namePrefix.ReplaceAllString(p.variable, "")
+	for _, p := range envcheck.Protections[1:] {
+		v := p.Variable
+		stem := envcheck.NamePrefix.ReplaceAllString(p.Variable, "")
 		names := slices.DeleteFunc([]string{
 			"ETCD_" + stem, "QUARTET_" + stem, "QUARTET_MEMBER_" + stem, "QUARTET_GATEWAY_" + stem, "QUARTET_GATEWAYD_" + stem,
 			strings.ToLower(v), strings.ReplaceAll(v, "_", "-"), v[1:], v[:len(v)-1], v + "S", strings.Replace(v, "AR", "RA", 1),
@@ -283,7 +284,7 @@ func TestCheckEnvFile(t *testing.T) {
 
 func TestCheckKnowsTheMemoryOfTheGateways(t *testing.T) {
 	got := readComposeFile(t, composeFiles[""])["gatewayd"].MemLimit
-	want := fmt.Sprint(composeMemoryLimit/3*4>>30, "g")
+	want := fmt.Sprint(envcheck.ComposeMemoryLimit/3*4>>30, "g")
 	if got != want {
 		t.Errorf("mem_limit is %q, but the check assumes %q", got, want)
 	}

@@ -2,10 +2,13 @@ package cli
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/consensusd"
+	"github.com/quartet-kv/quartet/deploy/internal/envcheck"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/leased"
 	"github.com/quartet-kv/quartet/services/lib/settings"
@@ -28,7 +31,10 @@ func addCommands(root *cobra.Command) {
 	group("daemon", "Separate Daemon Commands:", consensusd.CommandWithBackup(openRestoreSource), stored.Command(), leased.Command(), gatewayd.Command(), natsCommand(), balancerCommand())
 	group("diagnosis", "Diagnostic Commands:", statusCommand(), topCommand(), usageCommand(), doctorCommand(), healthCommand(), benchCommand())
 	group("data", "Data, Backup and Repair Commands:", keysCommand(), snapshotCommand(), backupCommand(), storeCommand(), logCommand())
-	root.AddCommand(certsCommand(), replaceTokenKeyCommand(), checkEnvCommand(), composeAskCommand(), composeMemberCommand(), composeSetAsideCommand(), manCommand(), versionCommand())
+	checkEnv := envcheck.Command(envcheck.Program{
+		Root: command, OpenBackup: openBackup, ExpectBackup: expectBackup, ClientVariables: slices.Collect(maps.Values(clientVariables)),
+	})
+	root.AddCommand(certsCommand(), replaceTokenKeyCommand(), checkEnv, composeAskCommand(), composeMemberCommand(), composeSetAsideCommand(), manCommand(), versionCommand())
 	acceptSpellings(root)
 }
 

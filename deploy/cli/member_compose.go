@@ -29,7 +29,7 @@ func composeMemberCommand() *cobra.Command {
 // use https. The alias of the peer listener becomes its IP address, so the port is open on only that network.
 func adaptComposeMember(args []string) error {
 	const metricsVariable = "ETCD_LISTEN_METRICS_URLS"
-	secure := isOn("QUARTET_GATEWAYD_CERT_FILE")
+	secure := os.Getenv("QUARTET_GATEWAYD_CERT_FILE") != ""
 	for name, value := range settings.Variables(os.Environ(), "QUARTET_GATEWAYD_") {
 		// These calls fail only for names and values that no environment can hold.
 		_ = os.Setenv(strings.Replace(name, "QUARTET_GATEWAYD_", "ETCD_", 1), value)

@@ -1,4 +1,5 @@
-package cli
+// Package envcheck is the command check-env, which validates the variables of docker-compose.yml before any daemon starts.
+package envcheck
 
 import (
 	"cmp"
@@ -15,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/lib/budget"
 	"github.com/quartet-kv/quartet/services/lib/durable"
@@ -25,8 +27,8 @@ import (
 // rootPasswordBytesMax is the limit of bcrypt.
 const rootPasswordBytesMax = 72
 
-// composeMemoryLimit is the budget of a gateway in docker-compose.yml: three quarters of its mem_limit.
-const composeMemoryLimit = 1536 << 20
+// ComposeMemoryLimit is the budget of a gateway in docker-compose.yml: three quarters of its mem_limit.
+const ComposeMemoryLimit = 1536 << 20
 
 // timingFlags are the flags for Raft's timing, which a separate consensusd and a member limit differently.
 const timingFlags = "--election-timeout=$QUARTET_ELECTION_TIMEOUT --heartbeat-interval=$QUARTET_HEARTBEAT_INTERVAL"
@@ -56,8 +58,22 @@ var tlsNeeds = [][]string{
 	{"QUARTET_GATEWAYD_CLIENT_CERT_ALLOWED_HOSTNAME", "QUARTET_GATEWAYD_TRUSTED_CA_FILE"},
 }
 
+// Program has the parts of the command line that the check uses.
+type Program struct {
+	// Root returns a new root command.
+	Root func() *cobra.Command
+	// OpenBackup parses the location of a backup. Its errors use the given name for it.
+	OpenBackup func(name, url string) (objects.Store, error)
+	// ExpectBackup creates the status file of a wanted backup.
+	ExpectBackup func(statusFile string, wanted bool) error
+	// ClientVariables are the variables of the client tools.
+	ClientVariables []string
+}
+
 // envCheck is one run of check-env.
 type envCheck struct {
+	Program
+
 	dirs                                    []string
 	backupDir, prefix, statusFile, keysFile string
 	user                                    int
@@ -72,9 +88,9 @@ type envCheck struct {
 	wantsBackup   bool                // a setting asks for a backup
 }
 
-// checkEnvCommand is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
-func checkEnvCommand() *cobra.Command {
-	c := &envCheck{}
+// Command is the service "check" of docker-compose.yml. One container validates the settings of all daemons.
+func Command(program Program) *cobra.Command {
+	c := &envCheck{Program: program}
 	cmd := &cobra.Command{Use: "check-env", Short: "Validate the variables of docker-compose.yml", Hidden: true, Args: cobra.NoArgs, RunE: c.run}
 	cmd.Flags().StringSliceVar(&c.dirs, "dirs", nil, "directories that may contain .env, the clone first")
 	cmd.Flags().IntVar(&c.user, "uid", 0, "user and group to continue as after reading .env; 0 changes neither")
@@ -95,20 +111,20 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	if c.members { // the service "check" has done the rest
 		// A member's container gets the password under another name, and the member would refuse these.
 		err = errors.Join(os.Unsetenv("QUARTET_ROOT_PASSWORD"), os.Unsetenv("QUARTET_GATEWAYD_ROOT_PASSWORD"))
-		return errors.Join(err, c.checkBackupRuns(), checkCommandLine("member --data-dir=/tmp/unused --initial-keys= "+timingFlags))
+		return errors.Join(err, c.checkBackupRuns(), c.checkCommandLine("member --data-dir=/tmp/unused --initial-keys= "+timingFlags))
 	}
 	c.readSettings()
 	keys, err := c.readInitialKeys()
 	if c.user != 0 {
 		err = errors.Join(err, syscall.Setgroups(nil), syscall.Setgid(c.user), syscall.Setuid(c.user))
 	}
-	err = errors.Join(err, c.checkNames(), c.checkValues(), c.checkOverrides(), checkGateways(), checkCache(), checkEngines(), checkTLS(),
-		c.checkBackupRuns(), checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
+	err = errors.Join(err, c.checkNames(), c.checkValues(), c.checkOverrides(), checkGateways(), checkCache(), c.checkEngines(), checkTLS(),
+		c.checkBackupRuns(), c.checkOutputs(cmp.Or(c.backupDir, os.Getenv("QUARTET_BACKUP_DIR"))))
 	if len(os.Getenv("QUARTET_ROOT_PASSWORD")) > rootPasswordBytesMax {
 		err = errors.Join(err, fmt.Errorf("QUARTET_ROOT_PASSWORD: use at most %d bytes", rootPasswordBytesMax))
 	}
 	for _, line := range composeChecks {
-		refusal := checkCommandLine(line)
+		refusal := c.checkCommandLine(line)
 		err = errors.Join(err, refusal)
 		if refusal != nil && !strings.HasPrefix(line, "leased") {
 			break // the later lines read the election timeout or QUARTET_GATEWAYD_* too, and would repeat or misplace the blame
@@ -126,7 +142,7 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	}
 	if err == nil {
 		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
-		err = expectBackup(c.statusFile, c.wantsBackup)
+		err = c.ExpectBackup(c.statusFile, c.wantsBackup)
 	}
 	return err
 }
@@ -159,7 +175,7 @@ func checkGateways() error {
 func checkCache() error {
 	const name = "QUARTET_GATEWAYD_CACHE_BYTES"
 	bytes, _ := budget.ParseSize(strings.TrimSpace(os.Getenv(name))) // composeChecks reports an invalid size
-	err := gatewayd.CheckCacheBytes(bytes, composeMemoryLimit)
+	err := gatewayd.CheckCacheBytes(bytes, ComposeMemoryLimit)
 	if err == nil || isIgnored(name) {
 		return nil
 	}
@@ -167,10 +183,10 @@ func checkCache() error {
 }
 
 // checkEngines refuses an engine that this program lacks. It also refuses the memory engine, with which only a new store starts.
-func checkEngines() (err error) {
+func (c *envCheck) checkEngines() (err error) {
 	for _, name := range []string{"QUARTET_ENGINE", "QUARTET_ENGINE_1", "QUARTET_ENGINE_2", "QUARTET_ENGINE_3", "QUARTET_ENGINE_4", "QUARTET_ENGINE_5"} {
 		if parsedValue(stored.Command(), "engine", os.Getenv(name)) != stored.EngineMemory {
-			err = errors.Join(err, checkCommandLine("stored --member-consensus=c:1 --data-dir=/data --engine=$"+name))
+			err = errors.Join(err, c.checkCommandLine("stored --member-consensus=c:1 --data-dir=/data --engine=$"+name))
 		} else if !isIgnored(name) {
 			err = errors.Join(err, fmt.Errorf("%s=memory: a store that has data refuses this engine, and a new store loses its data at each stop; "+
 				"use badger or pebble, or for a new, disposable cluster add %[1]s to QUARTET_CHECK_IGNORE", name))
@@ -221,7 +237,7 @@ func (c *envCheck) checkBackupRuns() (err error) {
 
 // checkOutputs validates the places of the audit log and of the backup. It does not contact a bucket. The containers are
 // read-only outside their volumes, and a restore mounts only the volume of QUARTET_BACKUP_DIR.
-func checkOutputs(dir string) (err error) {
+func (c *envCheck) checkOutputs(dir string) (err error) {
 	audit := os.Getenv("QUARTET_AUDIT_LOG_FILE")
 	if audit != "" && audit != "-" {
 		err = fmt.Errorf(`QUARTET_AUDIT_LOG_FILE=%s: must be "-" or empty, because a gateway's container is read-only`, audit)
@@ -236,7 +252,7 @@ func checkOutputs(dir string) (err error) {
 	if !strings.HasPrefix(strings.ToLower(url), "s3://") {
 		return errors.Join(err, errors.New("QUARTET_BACKUP_URL: must begin with s3://; for a directory, set QUARTET_BACKUP_DIR"))
 	}
-	_, refusal := openBackup("QUARTET_BACKUP_URL", url)
+	_, refusal := c.OpenBackup("QUARTET_BACKUP_URL", url)
 	if refusal == nil {
 		return err
 	}
@@ -254,7 +270,7 @@ func parsedValue(daemon *cobra.Command, flag, value string) string {
 
 // checkCommandLine runs a line of composeChecks with --print-config. It omits the flags whose variables are empty. The
 // error names the variables in place of the flags.
-func checkCommandLine(line string) error {
+func (c *envCheck) checkCommandLine(line string) error {
 	var args, names []string
 	for arg := range strings.FieldsSeq(line) {
 		flag, variable, found := strings.Cut(arg, "=$")
@@ -268,7 +284,7 @@ func checkCommandLine(line string) error {
 			args = append(args, flag+"="+value)
 		}
 	}
-	root := command()
+	root := c.Root()
 	root.SetOut(io.Discard)
 	root.SetArgs(append(args, "--print-config"))
 	err := root.Execute()

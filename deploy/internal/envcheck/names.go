@@ -1,4 +1,4 @@
-package cli
+package envcheck
 
 import (
 	"errors"
@@ -14,18 +14,18 @@ import (
 	"github.com/quartet-kv/quartet/gatewayd"
 )
 
-// protection is a variable of docker-compose.yml that protects the cluster. The other fields recognize wrong names for it.
-type protection struct {
-	variable string // empty for the protections that the file does not offer
-	synonyms string // separated by spaces, without namePrefix
+// Protection is a variable of docker-compose.yml that protects the cluster. The other fields recognize wrong names for it.
+type Protection struct {
+	Variable string // empty for the protections that the file does not offer
+	synonyms string // separated by spaces, without NamePrefix
 	words    string // a pattern for names that begin with QUARTET_; an application's ETCD_PASSWORD must not match
 }
 
 // clientCertAuthVariable is the only protection that is a Boolean.
 const clientCertAuthVariable = "QUARTET_GATEWAYD_CLIENT_CERT_AUTH"
 
-// protections has the specific words before the general ones.
-var protections = []protection{
+// Protections has the specific words before the general ones.
+var Protections = []Protection{
 	{"", "AUTH_TOKEN AUTH_TOKEN_TTL BCRYPT_COST CIPHER_SUITES TLS_MAX_VERSION WITHOUT_JSON PEER_AUTO_TLS PEER_CERT_FILE " +
 		"PEER_KEY_FILE PEER_CRL_FILE PEER_TRUSTED_CA_FILE PEER_CLIENT_CERT_AUTH PEER_CERT_ALLOWED_CN PEER_CERT_ALLOWED_HOSTNAME", "ENCRYPT|JWT|CIPHER|PEER_TLS"},
 	{"QUARTET_GATEWAYD_CORS", "", "_CORS"},
@@ -45,15 +45,15 @@ var protections = []protection{
 }
 
 var (
-	// otherVariables are the variables of docker-compose.yml that are not in protections.
-	otherVariables = strings.Fields(`QUARTET_IMAGE QUARTET_GO_IMAGE QUARTET_PORTS QUARTET_BIND QUARTET_HOSTS QUARTET_GATEWAYS QUARTET_LOG_LEVEL
+	// OtherVariables are the variables of docker-compose.yml that are not in Protections.
+	OtherVariables = strings.Fields(`QUARTET_IMAGE QUARTET_GO_IMAGE QUARTET_PORTS QUARTET_BIND QUARTET_HOSTS QUARTET_GATEWAYS QUARTET_LOG_LEVEL
 		QUARTET_CONSOLE_PORT QUARTET_CONSOLE_WRITES QUARTET_SINGLE_PORT QUARTET_COMPACT_PORT_1 QUARTET_COMPACT_PORT_2 QUARTET_COMPACT_PORT_3
 		QUARTET_ENGINE QUARTET_ENGINE_1 QUARTET_ENGINE_2 QUARTET_ENGINE_3 QUARTET_ENGINE_4 QUARTET_ENGINE_5
 		QUARTET_ELECTION_TIMEOUT QUARTET_HEARTBEAT_INTERVAL QUARTET_CHECKPOINT_INTERVAL QUARTET_INITIAL_KEYS
 		QUARTET_GATEWAYD_CACHE_BYTES QUARTET_GATEWAYD_CACHE_PREFIXES QUARTET_GATEWAYD_MAX_STALENESS
 		QUARTET_AUTO_COMPACTION_MODE QUARTET_AUTO_COMPACTION_RETENTION QUARTET_BACKUP_KEY_ID
 		QUARTET_BACKUP_SECRET QUARTET_TLS_CA QUARTET_TLS_CLIENT_CERT QUARTET_TLS_CLIENT_KEY QUARTET_ENV_FILE QUARTET_CHECK_IGNORE`)
-	namePrefix = regexp.MustCompile(`^(QUARTET_|ETCD_|GATEWAYD_)+(GATEWAY_|MEMBER_|SINGLE_|COMPACT_|UP_)?`)
+	NamePrefix = regexp.MustCompile(`^(QUARTET_|ETCD_|GATEWAYD_)+(GATEWAY_|MEMBER_|SINGLE_|COMPACT_|UP_)?`)
 	offValue   = regexp.MustCompile(`^(?i:|0|f|false|n|no|off|none|disabled|\$\{\w+:?-(|false)\})$`)
 	emptyValue = regexp.MustCompile(`^(\$\{\w+:?-\})?$`)
 )
@@ -64,7 +64,11 @@ func (c *envCheck) checkNames() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(c.settings)) {
 		standard := strings.ToUpper(strings.NewReplacer("-", "_", ".", "_").Replace(name))
 		own := strings.HasPrefix(standard, "QUARTET_")
-		right, protects := findProtection(standard, own)
+		var right string
+		var protects bool
+		if !slices.Contains(c.ClientVariables, standard) {
+			right, protects = FindProtection(standard, own)
+		}
 		off := offValue
 		if name == right && name != clientCertAuthVariable { // to a daemon, "no" is a password like any other
 			off = emptyValue
@@ -75,7 +79,7 @@ func (c *envCheck) checkNames() (err error) {
 			use += `QUARTET_(GATEWAYD|MEMBER)_\w+[:=][ "']*\$\{?`
 		}
 		switch {
-		case isIgnored(name), slices.Contains(otherVariables, name):
+		case isIgnored(name), slices.Contains(OtherVariables, name):
 		case name == right && missing:
 			err = errors.Join(err, fmt.Errorf("%s: Compose did not pass on the file's value; check the line's syntax and quotes, "+
 				"the shell's variables, --env-file, and env_file in an include", name))
@@ -94,24 +98,21 @@ func (c *envCheck) checkNames() (err error) {
 	return nil
 }
 
-// findProtection returns the variable for the protection that a name asks for. own is true for a name of Quartet's.
-func findProtection(name string, own bool) (variable string, found bool) {
-	if slices.Contains(slices.Collect(maps.Values(clientVariables)), name) {
-		return "", false
-	}
-	stem := namePrefix.ReplaceAllString(name, "")
+// FindProtection returns the variable for the protection that a name asks for. own is true for a name of Quartet's.
+func FindProtection(name string, own bool) (variable string, found bool) {
+	stem := NamePrefix.ReplaceAllString(name, "")
 	for edits := range 3 {
-		for _, p := range protections {
-			stems := strings.Fields(namePrefix.ReplaceAllString(p.variable, "") + " " + p.synonyms)
+		for _, p := range Protections {
+			stems := strings.Fields(NamePrefix.ReplaceAllString(p.Variable, "") + " " + p.synonyms)
 			similar := stem != name && slices.ContainsFunc(stems, func(s string) bool { return isNear(stem, s, edits) })
-			if similar || isNear(name, p.variable, edits) {
-				return p.variable, true
+			if similar || isNear(name, p.Variable, edits) {
+				return p.Variable, true
 			}
 		}
 	}
-	for _, p := range protections {
+	for _, p := range Protections {
 		if own && regexp.MustCompile(p.words).MatchString(name) {
-			return p.variable, true
+			return p.Variable, true
 		}
 	}
 	return "", false
