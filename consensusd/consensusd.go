@@ -126,6 +126,8 @@ type Deps struct {
 	Backup Backup
 	// Owner is the program that manages the member's directory, or nil.
 	Owner Owner
+	// PeerRefusal, if not nil, returns why no Raft message is accepted now. A former member still learns of its removal.
+	PeerRefusal func(context.Context) error
 	// FS holds Config.DataDir; nil is the operating system's file system.
 	FS filesys.FS
 }

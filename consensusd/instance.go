@@ -160,6 +160,7 @@ func (c *Consensusd) assemble(store *node.DiskStorage, marker *bootstrap.Marker,
 	}
 	in.transport = transport.New(id, deps.Dialer, log, m.transport)
 	in.transport.SetRouter(deps.Router)
+	in.transport.Refusal = deps.PeerRefusal
 	in.hub = deliver.NewHub(id, store, start.Applied, func() { in.node.Attached() }, log, m.deliver)
 	in.hub.Meet = in.meet
 	in.hub.ReadIndex = func(ctx context.Context) (uint64, error) {

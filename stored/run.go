@@ -320,6 +320,7 @@ func (s *Stored) runInstance(ctx context.Context) (*rowstore.Store, error) {
 		}
 	}
 	if _, ok := faultOf(err); ok {
+		s.failedAuth.Store(s.enabledAuth())
 		s.current.Store(nil)
 		return s.recover(ctx, in, err)
 	}

@@ -41,6 +41,7 @@ func TestValuesReachValidManifests(t *testing.T) {
 		"tls: {mode: off}": "--listen-peer-urls=http://",
 		"tls: {mode: cert-manager, extraHosts: [db.example]}":                                                  `"db.example"`,
 		"tls: {mode: cert-manager, issuerRef: {name: internal}}":                                               `issuerRef: {"name":"internal"}`,
+		"{members: 1, auth: {existingSecret: s}}":                                                              "--allow-unauthenticated-peers",
 		"alwaysRemoveMembers: true":                                                                            "pre-upgrade",
 		"backup: {enabled: true, to: 's3://b?region=x&sse=s3', envSecret: s}":                                  "--to=s3://b?region=x&sse=s3",
 		"restore: {from: 's3://b', envSecret: s}":                                                              "policyTypes: [Ingress]",

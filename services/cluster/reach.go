@@ -53,6 +53,7 @@ type address struct {
 	origin string
 	quiet  bool // another daemon of the process logs this address
 	seed   bool
+	silent bool // the member does not respond, although its connection may work
 }
 
 type target struct {
@@ -104,8 +105,9 @@ func (a *Addresses) AddView(v View) {
 			a.AddMember(Stored, m.Member, m.StoreAddress)
 			a.AddMember(Leased, m.Member, m.LeaseAddress)
 		}
-		if first < len(a.all) && compact(local) {
-			a.all[first].quiet = true
+		if first < len(a.all) {
+			a.all[first].quiet = compact(local)
+			a.all[first].silent = !m.Reachable
 		}
 	}
 }
@@ -143,7 +145,7 @@ func (r *Reach) run(ctx context.Context) {
 				continue
 			}
 			count, checked := before[a.target]
-			problem := r.check(ctx, a, checked && count == 0)
+			problem := r.check(ctx, a, checked && count == 0 && !a.silent)
 			addr := keytext.HidePassword(a.addr)
 			if problem == "" {
 				failures[a.target] = 0

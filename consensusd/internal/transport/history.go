@@ -67,6 +67,7 @@ func (s *sender) verify(ctx context.Context, claim error) error {
 	if err != nil {
 		return err
 	}
+	ctx = t.history(t.roster.Load()).Outgoing(ctx) // a closed peer port shows its status only to those who know its history
 	peer, err := consensuspb.NewConsensusClient(conn).GetStatus(ctx, &consensuspb.GetStatusRequest{})
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"io"
 	"slices"
@@ -54,7 +55,7 @@ func (s server) Send(stream peerpb.Peer_SendServer) (err error) {
 		if first {
 			sender = batch.Report.GetSelf()
 		}
-		messages, err := t.decode(batch)
+		messages, err := t.decode(stream.Context(), batch)
 		if errors.Is(err, errs.ErrOtherHistory) {
 			t.logOtherHistory(batch.From, batch.Seed)
 			return err
@@ -104,14 +105,14 @@ func (t *Transport) measure(batch *peerpb.Messages, messages []*raftpb.Message) 
 }
 
 // decode checks the sender and the recipient of a batch, and decodes its messages.
-func (t *Transport) decode(batch *peerpb.Messages) ([]*raftpb.Message, error) {
+func (t *Transport) decode(ctx context.Context, batch *peerpb.Messages) ([]*raftpb.Message, error) {
 	if batch.ClusterId == t.id.Cluster && batch.To != t.id.Member && slices.Contains(t.roster.Load().members.Removed, batch.From) {
 		return nil, errs.ErrMemberRemoved // the sender may know none of the present member IDs
 	}
 	if batch.ClusterId != t.id.Cluster || batch.To != t.id.Member {
 		return nil, status.Errorf(codes.FailedPrecondition, wrongMemberFormat, t.id.Member, t.id.Cluster, batch.To, batch.ClusterId)
 	}
-	if err := t.admit(batch); err != nil {
+	if err := t.admit(ctx, batch); err != nil {
 		return nil, err
 	}
 	messages := make([]*raftpb.Message, 0, len(batch.Messages))
@@ -128,8 +129,8 @@ func (t *Transport) decode(batch *peerpb.Messages) ([]*raftpb.Message, error) {
 	return messages, nil
 }
 
-// admit finds whether the sender may take part.
-func (t *Transport) admit(batch *peerpb.Messages) error {
+// admit returns an error unless the sender of a batch may take part in Raft.
+func (t *Transport) admit(ctx context.Context, batch *peerpb.Messages) error {
 	r, self := t.roster.Load(), batch.Report.GetSelf()
 	if t.fromOtherHistory(r, batch) {
 		return errs.ErrOtherHistory
@@ -139,6 +140,12 @@ func (t *Transport) admit(batch *peerpb.Messages) error {
 	}
 	if m := r.members.Members.Find(batch.From); self != nil && m.GetLog() != 0 && m.GetLog() != self.Log {
 		return errs.ErrLogLost
+	}
+	if t.Refusal != nil {
+		err := t.Refusal(ctx)
+		if err != nil {
+			return err
+		}
 	}
 	if self != nil {
 		t.began(batch.From)

@@ -53,6 +53,9 @@ type Metrics struct {
 
 // Transport connects one member with its peers.
 type Transport struct {
+	// Refusal, if it is set before Bind, can refuse each batch whose sender is not known to be removed or to have another log.
+	Refusal func(context.Context) error
+
 	id       membership.Identity
 	dialer   dial.Dialer
 	router   dial.Router // nil if the dialer needs no routes

@@ -213,7 +213,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		"garbage":          {&peerpb.Messages{ClusterId: 9, From: 2, To: 1, Messages: [][]byte{{0xff}}}, codes.InvalidArgument},
 		"a greeting":       {&peerpb.Messages{ClusterId: 9, From: 2, To: 1}, codes.OK},
 	} {
-		if _, err := one.decode(c.batch); status.Code(err) != c.want {
+		if _, err := one.decode(t.Context(), c.batch); status.Code(err) != c.want {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -30,13 +30,14 @@ func (m *member) config() assembly.Config {
 	}
 	if slices.ContainsFunc(m.ListenPeer, m.admitsAnyPeer) {
 		c.Settings = map[string]string{consensus.OpenPeerPort: "https in --listen-peer-urls with --peer-cert-file, --peer-trusted-ca-file and --peer-client-cert-auth"}
+		if closesPeerPort(m.Config) {
+			c.Settings[consensus.ClosesPeerPort] = "true"
+		}
 	}
 	return c
 }
 
-// admitsAnyPeer reports whether other machines can use a peer address without a certificate. Without a key pair,
-// --peer-auto-tls applies, which verifies nobody.
+// admitsAnyPeer reports whether other machines can use a peer address without a certificate.
 func (m *member) admitsAnyPeer(addr string) bool {
-	info := m.PeerListenerTLS(addr)
-	return !socket.IsLocal(addr) && (info == nil || info.Empty() || (!info.ClientCertAuth && info.TrustedCAFile == ""))
+	return !socket.IsLocal(addr) && !verifiesPeers(m.Config, addr)
 }

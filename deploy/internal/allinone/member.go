@@ -55,6 +55,9 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 		return nil, errors.Join(err, network.close())
 	}
 	m := &member{Config: c, Options: o, log: log, network: network, fabric: inproc.NewFabric()}
+	if closesPeerPort(c) {
+		network.gate = &peerGate{network: network}
+	}
 	daemons, err := m.open()
 	updatePlaceholder(c.DataDir, log) // also after a failure, so that the next run of a start script sees the present state
 	if err != nil {
@@ -78,6 +81,10 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 			defer cancel()
 		}
 		listeners := network.listeners(append(slices.Clone(daemons.Services), etcdimport.NewService(c.DataDir)))
+		if network.gate != nil {
+			network.gate.daemons = daemons
+			listeners = append(listeners, network.gate.awaitStart)
+		}
 		return daemon.RunStages(ctx, listeners, daemon.Stage{daemons.Run})
 	}
 	return &Member{Run: run, Ready: daemons.Gateway.Ready}, nil
@@ -112,6 +119,9 @@ func (m *member) open() (daemons *assembly.Member, err error) {
 	deps := assembly.Deps{
 		Log: m.log, Metrics: registry, Gatherer: registry, Dialer: dial.Overlay(m.fabric, m.network.dialer), Router: m.network.dialer,
 		Backup: m.backup(), Owner: m, Identify: m.identify,
+	}
+	if m.network.gate != nil {
+		deps.PeerRefusal = m.network.gate.refusal
 	}
 	daemons, err = assembly.Open(m.config(), deps)
 	if errors.Is(err, consensusd.ErrOtherFirstMembership) { // the first start crashed, perhaps after it had queried DNS

@@ -20,6 +20,7 @@ func AddMemberFlags(fs *pflag.FlagSet, c *assembly.Config) {
 	fs.BoolVar(&c.Consensus.SelfHeal, "self-heal", false, "join the cluster of --initial-cluster automatically if the Raft log is missing or unusable; set it on all members")
 	fs.StringVar(&c.Consensus.RejoinToken, "rejoin-token", "", "with --self-heal, a removed member joins again if this text differs from the one that it had as a member; empty means never")
 	fs.IntVar(&c.Consensus.RepairsPerDay, "repairs-per-day", c.Consensus.RepairsPerDay, "how often within 24 hours this member may replace its corrupt store, and how often its Raft log; 0 means never")
+	fs.BoolVar(&c.AllowUnauthenticatedPeers, allowPeersFlag, false, "serve gateways and joining members without peer certificates although auth is enabled and the cluster has no other member; anyone who reaches the peer port then bypasses auth")
 	fs.StringSliceVar(&c.Gateway.ConsoleListen, "console-listen", nil, "addresses for the web console, which shows the cluster, its keys and events; empty disables the console")
 	fs.BoolVar(&c.Gateway.Fallback, "prefer-gateways", false, "omit this member's client URLs from member lists while it runs and the cluster has a separate gateway")
 	fs.StringVar(&c.Gateway.RootPasswordFile, "root-password-file", "", "file with the password of the user root; if auth has never been enabled, create that user and enable auth before serving clients; $QUARTET_MEMBER_ROOT_PASSWORD can hold the password instead")

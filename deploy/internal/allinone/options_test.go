@@ -74,10 +74,14 @@ func TestEveryOptionOfMemberReachesItsDaemon(t *testing.T) {
 	}
 	c := m.config()
 
-	// The daemons have no flags for these two options.
+	// The daemons have no flags for these options.
 	if !c.Gateway.Fallback || c.Consensus.RejoinToken != want["rejoin-token"] {
 		t.Errorf("--prefer-gateways is %v, and --rejoin-token is %q", c.Gateway.Fallback, c.Consensus.RejoinToken)
 	}
+	if closesPeerPort(m.Config) {
+		t.Error("--allow-unauthenticated-peers has no effect")
+	}
+	delete(want, allowPeersFlag)
 	delete(want, "prefer-gateways")
 	delete(want, "rejoin-token")
 	checkDaemons(t, c, want)

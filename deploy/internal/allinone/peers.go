@@ -21,6 +21,8 @@ type peerNetwork struct {
 	config etcdflags.Config
 	log    *slog.Logger
 	dialer *dial.Peers
+	// gate is nil if the peer port never closes, and during an import.
+	gate *peerGate
 }
 
 func newPeerNetwork(c etcdflags.Config, log *slog.Logger) (*peerNetwork, error) {
@@ -51,9 +53,11 @@ func (n *peerNetwork) close() error { return n.dialer.Close() }
 func (n *peerNetwork) listeners(services []daemon.Service) daemon.Stage {
 	var stage daemon.Stage
 	for _, addr := range n.config.ListenPeer {
-		stage = append(stage, func(ctx context.Context) error {
-			return servePeers(ctx, daemon.Front{Addr: addr, TLS: n.config.PeerListenerTLS(addr), PlaintextExpected: true}, n.log, services)
-		})
+		front := daemon.Front{Addr: addr, TLS: n.config.PeerListenerTLS(addr), PlaintextExpected: true}
+		if n.gate != nil && !verifiesPeers(n.config, addr) {
+			front.Interceptors = n.gate.interceptors()
+		}
+		stage = append(stage, func(ctx context.Context) error { return servePeers(ctx, front, n.log, services) })
 	}
 	return stage
 }

@@ -38,6 +38,8 @@ type Config struct {
 	Gateway   gatewayd.Config
 	// WithoutGateway makes Open ignore Gateway.
 	WithoutGateway bool
+	// AllowUnauthenticatedPeers is for a member with a peer port. It keeps that port open while the member is alone and has auth.
+	AllowUnauthenticatedPeers bool
 	// Settings are published in the member's status, beside those of Gateway.
 	Settings map[string]string
 }
@@ -83,16 +85,17 @@ func (c *Config) Locate(l Location) {
 type Deps struct {
 	Log *slog.Logger
 	// LogSuffix follows the daemon's name in each log record.
-	LogSuffix string
-	Metrics   prometheus.Registerer
-	Gatherer  prometheus.Gatherer
-	Dialer    dial.Dialer
-	Router    dial.Router
-	Backup    consensusd.Backup
-	Owner     consensusd.Owner
-	Bus       bus.Publisher
-	FS        filesys.FS
-	Network   gatewayd.Network
+	LogSuffix   string
+	Metrics     prometheus.Registerer
+	Gatherer    prometheus.Gatherer
+	Dialer      dial.Dialer
+	Router      dial.Router
+	Backup      consensusd.Backup
+	Owner       consensusd.Owner
+	Bus         bus.Publisher
+	FS          filesys.FS
+	Network     gatewayd.Network
+	PeerRefusal func(context.Context) error
 	// Identify returns a Location that depends on the member's ID and the membership in its log.
 	Identify func(self uint64, members []*consensuspb.Member) Location
 }
@@ -100,8 +103,10 @@ type Deps struct {
 // Member holds the open daemons of a member.
 type Member struct {
 	// Services are consensusd, stored and leased, in this order.
-	Services []daemon.Service
-	Gateway  *gatewayd.Gatewayd
+	Services  []daemon.Service
+	Consensus *consensusd.Consensusd
+	Store     *stored.Stored
+	Gateway   *gatewayd.Gatewayd
 
 	// directory observes the cluster for both leased and the gateway. It is nil if the member has no gateway.
 	directory *cluster.Directory
@@ -118,10 +123,12 @@ func Open(c Config, d Deps) (*Member, error) {
 	m := &Member{}
 	consensus, err := consensusd.New(c.Consensus, consensusd.Deps{
 		Log: log("consensusd"), Metrics: metrics("consensusd"), Dialer: d.Dialer, Router: d.Router, Backup: d.Backup, Owner: d.Owner, FS: d.FS,
+		PeerRefusal: d.PeerRefusal,
 	})
 	if err != nil {
 		return m, err
 	}
+	m.Consensus = consensus
 	m.Services = append(m.Services, consensus)
 	if d.Identify != nil {
 		c.Locate(d.Identify(consensus.Membership()))
@@ -130,6 +137,7 @@ func Open(c Config, d Deps) (*Member, error) {
 	if err != nil {
 		return m, err
 	}
+	m.Store = store
 	m.Services = append(m.Services, store)
 	if !c.WithoutGateway {
 		m.directory = cluster.New(cluster.Config{Local: c.Lease.Consensus, Dialer: d.Dialer, Log: log("gatewayd")})

@@ -67,7 +67,7 @@ var topics = []struct {
 		{"cors", "", "comma-separated origins of the web pages that may send requests, such as https://app.example; * allows all, and empty allows none"},
 		{"host-whitelist", "*", "comma-separated host names accepted in HTTP requests without TLS; * accepts any name, except that browsers and the console need a listed or advertised name, localhost or an IP address"},
 	}},
-	{"Authentication", "root-password-file", []option{
+	{"Authentication", "root-password-file allow-unauthenticated-peers", []option{
 		{"auth-token", "simple", "token type: simple, or jwt,sign-method=...,priv-key=...,pub-key=...,ttl=..."},
 		{"auth-token-ttl", "300", "time to live of a simple token, in seconds; 0 selects the default"},
 		{"bcrypt-cost", "10", "bcrypt cost for new passwords, 4 to 31; other values select the default"},

@@ -115,13 +115,13 @@ func TestEachGuardAtEachEndpoint(t *testing.T) {
 	for _, g := range guards {
 		t.Run(g.flag+"/member", func(t *testing.T) {
 			t.Parallel()
-			member := startMember(t, certs, g.strict)
+			member := startMember(t, certs, g.strict+" --allow-unauthenticated-peers")
 			g.try(member, g.routes)
 			g.compare(member, member.addGateway(g.lax))
 		})
 		t.Run(g.flag+"/gateway", func(t *testing.T) {
 			t.Parallel()
-			member := startMember(t, certs, g.lax)
+			member := startMember(t, certs, g.lax+" --allow-unauthenticated-peers")
 			g.try(member, "")
 			gateway := member.addGateway(g.strict)
 			g.try(gateway, g.routes)

@@ -1,11 +1,17 @@
 package guards
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc/metadata"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
+	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/consensus"
 )
 
@@ -37,12 +43,37 @@ func TestStatusWarnsOfEachOpenPeerPort(t *testing.T) {
 
 func TestMemberLogsItsOpenPeerPortOnceAuthIsEnabled(t *testing.T) {
 	t.Parallel()
-	member := startMember(t, newCertificates(t), "--listen-peer-urls=http://$public")
+	member := startMember(t, newCertificates(t), "--listen-peer-urls=http://$public --allow-unauthenticated-peers")
 	if strings.Contains(plaintext.status(member).Members[0].Warning+read(member.dir+"/log"), openPeerPort) {
 		t.Error("the member warns without auth")
 	}
 	member.addGateway("--root-password-file=$certs/password")
 	member.awaitLog(openPeerPort)
+}
+
+func TestStatusWarnsOfAPeerPortOnlyWhileASecondMemberOpensIt(t *testing.T) {
+	t.Parallel()
+	member := startMember(t, newCertificates(t), "--listen-peer-urls=http://$public --root-password-file=$certs/password")
+	conn := plaintext.grpc(member)
+	login, err := pb.NewAuthClient(conn).Authenticate(testContext(t), &pb.AuthenticateRequest{Name: "root", Password: "secret"})
+	check(t, err)
+	root := metadata.AppendToOutgoingContext(testContext(t), "token", login.Token)
+	warns := func() bool {
+		summary, err := gatewaypb.NewOverviewClient(conn).Get(root, &gatewaypb.GetRequest{})
+		check(t, err)
+		return slices.ContainsFunc(summary.Members, func(m *gatewaypb.Member) bool { return strings.Contains(m.Warning, openPeerPort) })
+	}
+	if warns() || strings.Contains(read(member.dir+"/log"), openPeerPort) {
+		t.Error("the member warns of a closed port")
+	}
+	absent, _ := newEndpoint(t, "absent", "", "")
+	added, err := pb.NewClusterClient(conn).MemberAdd(root, &pb.MemberAddRequest{PeerURLs: []string{"http://" + absent.peer}, IsLearner: true})
+	check(t, err)
+	eventually(t, "the status warns", warns)
+	member.awaitLog(openPeerPort)
+	_, err = pb.NewClusterClient(conn).MemberRemove(root, &pb.MemberRemoveRequest{ID: added.Member.ID})
+	check(t, err)
+	eventually(t, "the warning is gone", func() bool { return !warns() })
 }
 
 func TestGatewayWithClientCertificatesLogsAnOpenPeerPort(t *testing.T) {

@@ -26,8 +26,10 @@ func warnOfOpenCluster(members []*gatewaypb.Member, all []answers) {
 // peerPortRisk returns a warning about a member that authenticates its clients but not its peers, or else "".
 func (s *Server) peerPortRisk(member *consensuspb.Status) string {
 	settings := member.GetClientSettings()
-	authenticates := (s.AuthEnabled != nil && s.AuthEnabled()) || s.RequiresCertificates || settings["client-cert-auth"] == "true"
-	if !authenticates || settings[consensus.OpenPeerPort] == "" {
+	enabled := s.AuthEnabled != nil && s.AuthEnabled()
+	authenticates := enabled || s.RequiresCertificates || settings["client-cert-auth"] == "true"
+	closed := enabled && len(member.GetMembers()) == 1 && settings[consensus.ClosesPeerPort] != ""
+	if !authenticates || closed || settings[consensus.OpenPeerPort] == "" {
 		return ""
 	}
 	return "requires no certificate on its peer port, so anyone who reaches that port bypasses auth and is root; " +

@@ -30,6 +30,8 @@ type Front struct {
 	// PlaintextExpected suppresses the warning about a plaintext listener that other machines can reach.
 	// Peer URLs with http are a normal configuration of etcd.
 	PlaintextExpected bool
+	// Interceptors are chained interceptors, which run after the checks of the version and the role.
+	Interceptors []grpc.ServerOption
 }
 
 func (f Front) listen(log *slog.Logger) (net.Listener, error) {
@@ -46,7 +48,7 @@ func (f Front) listen(log *slog.Logger) (net.Listener, error) {
 
 // serverOptions make a gRPC server check its callers as f requires.
 func (f Front) serverOptions() []grpc.ServerOption {
-	return mtls.Interceptors(f.TLS != nil && f.Roles)
+	return append(mtls.Interceptors(f.TLS != nil && f.Roles), f.Interceptors...)
 }
 
 // CheckRevocations returns an error if a flag names a file that is not a revocation list. With such a file, every

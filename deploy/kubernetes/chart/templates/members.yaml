@@ -86,6 +86,9 @@ spec:
             - {{ print "--peer-cert-allowed-cn=" .Values.tls.peerName | quote }}
             # A certificate cannot list the changing IP addresses of pods.
             - --peer-skip-client-san-verification
+            {{- else if or .Values.networkPolicy.enabled .Values.gateways.enabled }}
+            # A lone member with auth would refuse the gateways and the members that an upgrade adds.
+            - --allow-unauthenticated-peers
             {{- end }}
             {{- if or $restore.from $restore.existingClaim }}
             - {{ print "--restore-from=" ($restore.from | default "/restore/backups") | quote }}
