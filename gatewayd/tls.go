@@ -45,7 +45,7 @@ func (t *TLS) AddFlags(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&t.CipherSuites, "cipher-suites", t.CipherSuites, "comma-separated cipher suites allowed with TLS 1.2; empty uses Go's defaults")
 	fs.StringVar(&t.MinVersion, "tls-min-version", t.MinVersion, "minimum TLS version: TLS1.2 or TLS1.3")
 	fs.StringVar(&t.MaxVersion, "tls-max-version", t.MaxVersion, "maximum TLS version: TLS1.2 or TLS1.3; empty uses Go's default")
-	settings.Capitals.Mark(fs, "tls-min-version", "tls-max-version")
+	settings.TLSVersion.Mark(fs, "tls-min-version", "tls-max-version")
 }
 
 // Validate parses the cipher suites and versions, and reports all invalid settings.

@@ -19,7 +19,7 @@ func TestSimilarFlagsHaveTheSameProperties(t *testing.T) {
 	}{
 		{`^(engine|engine-profile|log-level|log-format|auto-compaction-mode|write-out)$`, "string", false, settings.Caseless},
 		{`^engine$`, "string", false, settings.Overridable},
-		{`^tls-m..-version$`, "string", false, settings.Capitals},
+		{`^tls-m..-version$`, "string", false, settings.TLSVersion},
 		{`^(election-timeout|heartbeat-interval)$`, "duration", false, settings.Milliseconds},
 		{`(urls|listen|endpoints)$`, "stringSlice", false, settings.Address},
 		{`(urls|listen|addr|-tracing-address|endpoints)$`, "string", true, settings.Address},

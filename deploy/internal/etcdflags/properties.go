@@ -18,7 +18,7 @@ func markProperties(fs *pflag.FlagSet) {
 	settings.WebOrigins.Mark(fs, "cors")
 	settings.Confidential.Mark(fs, "discovery", "discovery-password", "discovery-token", "discovery-user")
 	settings.Caseless.Mark(fs, "log-level", "log-format", "logger", "auto-compaction-mode", "initial-cluster-state", "metrics")
-	settings.Capitals.Mark(fs, "tls-min-version", "tls-max-version")
+	settings.TLSVersion.Mark(fs, "tls-min-version", "tls-max-version")
 	settings.Needs.Set(fs, "discovery-srv-name", "discovery-srv")
 	settings.Needs.Set(fs, "log-rotation-config-json", "enable-log-rotation")
 	for _, name := range []string{"address", "instance-id", "sampling-rate", "service-name"} {

@@ -7,9 +7,10 @@ type Property string
 
 // The properties that Mark gives to a flag.
 const (
-	// Caseless converts the value to lower case, and Capitals to upper case.
+	// Caseless converts the value to lower case.
 	Caseless Property = "caseless"
-	Capitals Property = "capitals"
+	// TLSVersion accepts a version such as TLS1.3 in any letter case.
+	TLSVersion Property = "tls-version"
 	// Milliseconds lets a duration be a plain number of milliseconds, as in etcd.
 	Milliseconds Property = "milliseconds"
 	// Overridable lets a later value on the command line replace an earlier one without a warning.

@@ -170,7 +170,7 @@ func TestSpellings(t *testing.T) {
 	fs.String("name", "", "")
 	fs.String("tls-min-version", "", "")
 	settings.Caseless.Mark(fs, "engine")
-	settings.Capitals.Mark(fs, "tls-min-version")
+	settings.TLSVersion.Mark(fs, "tls-min-version")
 	settings.AcceptSpellings(fs)
 	for assignment, want := range map[string]string{ // an empty result is a refusal
 		"switch=Yes": "true", "switch=OFF": "false", "switch=1": "true", "switch=maybe": "", "switch=": "",

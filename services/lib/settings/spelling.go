@@ -11,7 +11,7 @@ import (
 )
 
 // AcceptSpellings adds alternative spellings to the flags of fs: yes, no, on and off for a Boolean, days in a duration,
-// and those of the properties Milliseconds, Caseless and Capitals. Call it after the flags have been declared.
+// and those of the properties Milliseconds, Caseless and TLSVersion. Call it after the flags have been declared.
 func AcceptSpellings(fs *pflag.FlagSet) {
 	fs.VisitAll(func(f *pflag.Flag) {
 		switch {
@@ -23,8 +23,8 @@ func AcceptSpellings(fs *pflag.FlagSet) {
 			f.Value = respelled{f.Value, spellDuration}
 		case Caseless.Of(f):
 			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.ToLower(v), nil }}
-		case Capitals.Of(f):
-			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.ToUpper(v), nil }}
+		case TLSVersion.Of(f):
+			f.Value = respelled{f.Value, func(v string) (string, error) { return strings.Replace(strings.ToLower(v), "tls", "TLS", 1), nil }}
 		}
 	})
 }
