@@ -57,20 +57,20 @@ start_command() {
   esac
 }
 
-# require_recent_release fails if a running daemon is older than 0.9.0. The gateways are replaced first, and the new ones
+# require_recent_release fails if a running daemon is older than 0.10.0. The gateways are replaced first, and the new ones
 # do not serve with members that are too old, so the daemons' own refusal would come too late.
 require_recent_release() {
   local image id service release
   while read -r image id service; do
     [[ $id ]] || continue
     release=$(release_of "$image" "$id")
-    [[ $release == 0.[0-8].* || $release == 0.9.0-* ]] || continue
-    fail "The service $service runs Quartet $release. A running cluster can be upgraded only from 0.9.0 or later. Nothing was changed." \
+    [[ $release == 0.?.* || $release == 0.10.0-* ]] || continue
+    fail "The service $service runs Quartet $release. A running cluster can be upgraded only from 0.10.0 or later. Nothing was changed." \
       '- To upgrade with a pause, run "etcdctl --endpoints=ADDRESS snapshot save FILE" on this cluster.' \
       '  Then stop the cluster with this command, which keeps its data:' \
       "    ${program[*]} --profile '*' down" \
       "  Then start the same services again, for example with: $(start_command "$service")" \
-      "- To upgrade while the cluster serves, check out 0.9.0 (commit 6cac1ed9) in this clone, and run: $(start_command "$service")" \
+      "- To upgrade while the cluster serves, check out 0.10.0 (commit 32b2db73) in this clone, and run: $(start_command "$service")" \
       '  Then return to this version, and repeat the command.'
   done <<<"$(running_daemons)"
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // refusalAdvice is part of each refusal of a release that is too old.
-const refusalAdvice = "first upgrade them to 0.9.0"
+const refusalAdvice = "first upgrade them to 0.10.0"
 
 // TestUpgradeOfAnOldCluster follows a cluster of each data format, under load. Its operator first tries a rolling upgrade,
 // which this build refuses without harm. Then all processes are killed, and this build starts on their data.
@@ -76,7 +76,7 @@ func TestUpgradeBesideAForgottenMember(t *testing.T) {
 	t.Parallel()
 	present := presentProgram(t)
 	previous := releasedProgram(t, previousRelease)
-	u := startUpgrade(t, compact, releasedProgram(t, release6))
+	u := startUpgrade(t, compact, releasedProgram(t, release9))
 	u.replace(t, u.members[0], previous)
 	u.replace(t, u.members[1], previous)
 
@@ -101,7 +101,7 @@ func TestUpgradeBesideAForgottenMember(t *testing.T) {
 func TestNewMemberRefusesAnOldCluster(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
-	u := startUpgrade(t, compact, releasedProgram(t, release6))
+	u := startUpgrade(t, compact, releasedProgram(t, release9))
 	m := u.addMember(t)
 	u.planProcesses(t, m, true)
 	u.eventually(t, "the addition of "+m.name, func(ctx context.Context) error {

@@ -17,7 +17,7 @@ var (
 	helpFlag           = regexp.MustCompile(`(?m)^  (?:(-\w), |    )--([\w-]+)(\[=true\|false\]| \w+)?  `)
 	helpClientVariable = regexp.MustCompile(`\(\$(QUARTET_\w+)\)`)
 	// The help hides the flags of etcd that have no effect, so they come from the source.
-	helpCommandGroup = regexp.MustCompile(`(?m)^[A-Z][\w ]* Commands:\n((?:  .*\n)+)`)
+	helpCommandGroup = regexp.MustCompile(`(?m)^[A-Z].* Commands:\n((?:  .*\n)+)`)
 	sourceHiddenFlag = regexp.MustCompile(`\{"([\w-]+)", (?:ignored|refused), \w+, "(.*)"\}`)
 	sourceFileKey    = regexp.MustCompile(`(?m)^\t"([\w.-]+)": +"([\w-]*)",$`)
 )
@@ -82,6 +82,9 @@ func (r *commandRecorder) recordFlags(t *testing.T, help string) {
 		shorthand, name, value := m[1], m[2], samples[strings.TrimSpace(m[3])]
 		if strings.Contains(line, "(default true)") {
 			value = "false"
+		}
+		if name == "tls-min-version" || name == "tls-max-version" {
+			value = "TLS1.3" // a program may change the case of this value
 		}
 		r.samples[name] = value
 		r.add(kindFlag, "--"+name+"="+value)

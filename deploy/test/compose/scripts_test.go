@@ -33,12 +33,12 @@ docker() {
 func TestScriptsRefuseOldReleases(t *testing.T) {
 	for _, c := range []struct{ containers, refusal string }{
 		{"", ""},
-		{"stored-1:running:0.9.0 gatewayd:running:0.10.0-dev single:running:1.0.0", ""},
-		{"quartet:running:0.7.0 my-gatewayd:running:0.1.0 stored-1:running:0.9.0", ""},
-		{"stored-1:restarting:broken stored-2:running:0.9.0", ""},
-		{"quartet:running:0.8.0 gatewayd:running:0.9.0 consensusd-4:running:0.8.0", "consensusd-4 runs Quartet 0.8.0."},
+		{"stored-1:running:0.10.0 gatewayd:running:0.11.0-dev single:running:1.0.0", ""},
+		{"quartet:running:0.7.0 my-gatewayd:running:0.1.0 stored-1:running:0.10.0", ""},
+		{"stored-1:restarting:broken stored-2:running:0.10.0", ""},
+		{"quartet:running:0.8.0 gatewayd:running:0.10.0 consensusd-4:running:0.9.0", "consensusd-4 runs Quartet 0.9.0."},
 		{"member-1:restarting:broken member-2:paused:0.2.0-dev", "member-2 runs Quartet 0.2.0-dev."},
-		{"gatewayd:running:0.9.0-dev", "gatewayd runs Quartet 0.9.0-dev."},
+		{"gatewayd:running:0.10.0-dev", "gatewayd runs Quartet 0.10.0-dev."},
 	} {
 		out, err := runSteps(t, fakeContainers+"require_recent_release", c.containers)
 		if (err != nil) != (c.refusal != "") || !strings.Contains(out, c.refusal) {
