@@ -70,9 +70,7 @@ func (s *readIndexes) respond(stream consensuspb.ReadIndexes_StreamServer, calle
 	if caller.Differs(logid.HistoryOf(status)) {
 		return errs.ErrNotLeader
 	}
-	response := s.c.readIndexResponse(result.Point)
-	response.Concurrent = true
-	return stream.Send(response)
+	return stream.Send(s.c.readIndexResponse(result.Point))
 }
 
 func (c *instance) readIndexResponse(point node.ReadPoint) *consensuspb.ReadIndexResponse {

@@ -931,10 +931,7 @@ type ReadIndexResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Read  *logpb.LogID           `protobuf:"bytes,1,opt,name=read,proto3" json:"read,omitempty"`
 	// Term is the leader's term, which a gateway writes into headers.
-	Term uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
-	// Concurrent is set if the member starts a request of this stream before it
-	// has answered the earlier ones. It is always true; a caller of release 0.9.0 otherwise sends one request at a time.
-	Concurrent    bool `protobuf:"varint,3,opt,name=concurrent,proto3" json:"concurrent,omitempty"`
+	Term          uint64 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -981,13 +978,6 @@ func (x *ReadIndexResponse) GetTerm() uint64 {
 		return x.Term
 	}
 	return 0
-}
-
-func (x *ReadIndexResponse) GetConcurrent() bool {
-	if x != nil {
-		return x.Concurrent
-	}
-	return false
 }
 
 type DeliverRequest struct {
@@ -2452,13 +2442,10 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"%\n" +
 	"\x0fProposeResponse\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\"\x12\n" +
-	"\x10ReadIndexRequest\"r\n" +
+	"\x10ReadIndexRequest\"X\n" +
 	"\x11ReadIndexResponse\x12)\n" +
 	"\x04read\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\x04read\x12\x12\n" +
-	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1e\n" +
-	"\n" +
-	"concurrent\x18\x03 \x01(\bR\n" +
-	"concurrent\"\x8d\x01\n" +
+	"\x04term\x18\x02 \x01(\x04R\x04termJ\x04\b\x03\x10\x04\"\x8d\x01\n" +
 	"\x0eDeliverRequest\x128\n" +
 	"\x05start\x18\x01 \x01(\v2\".quartet.consensus.v1.DeliverStartR\x05start\x12A\n" +
 	"\bprogress\x18\x02 \x01(\v2%.quartet.consensus.v1.DeliverProgressR\bprogress\"\xd8\x02\n" +

@@ -21,13 +21,13 @@ func TestAnotherGatewayIsAdvisedOnlyIfItWouldHelp(t *testing.T) {
 		want             bool
 	}{
 		"all are saturated":          {gateways{hot, hot}, light, light, true},
-		"members of release 0.9.0":   {gateways{hot}, nil, nil, true},
+		"members without a report":   {gateways{hot}, nil, nil, true},
 		"beside an idle member":      {gateways{hot, {Cpu: light}}, light, light, true},
 		"one machine of two is busy": {gateways{hot, competing}, light, light, true},
 		"all machines are busy":      {gateways{competing, competing}, light, light, false},
 		"a short peak":               {gateways{{Separate: true, Cpu: &gatewaypb.CPU{Utilization: 1, SaturatedSeconds: 18}}}, light, light, false},
 		"one of two is saturated":    {gateways{hot, {Separate: true, Cpu: light}}, light, light, false},
-		"a gateway of release 0.9.0": {gateways{hot, {Separate: true}}, light, light, false},
+		"a gateway without a report": {gateways{hot, {Separate: true}}, light, light, false},
 		"a consensusd is saturated":  {gateways{hot}, full, light, false},
 		"a store is saturated":       {gateways{hot}, light, full, false},
 		"only inside a member":       {gateways{{Cpu: full}}, nil, nil, false},
