@@ -6,8 +6,7 @@ ARG GO_IMAGE=golang:1.26
 FROM $GO_IMAGE AS build
 WORKDIR /src
 COPY . .
-# An image that was pulled some time ago may have an older Go than go.work asks for.
-RUN export GOTOOLCHAIN=auto && . deploy/goenv.sh && \
+RUN . deploy/goenv.sh && \
     sh deploy/docker/layout.sh /image && \
     go build -ldflags=-s -o /image/quartet ./deploy/cmd/quartet && \
     go build -ldflags=-s -o /image/bin/etcdctl go.etcd.io/etcd/etcdctl/v3 && \
