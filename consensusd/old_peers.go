@@ -15,7 +15,7 @@ import (
 // The handshake of the Raft transport is not enough. It ends this member only if most peers are old, and by then a store
 // in the same process may have converted its files, so that the member could not return to its old release.
 func (c *Consensusd) refuseOldPeers(id membership.Identity, members membership.List) error {
-	upgraded := members.Find(id.Member).GetProtocol() >= version.Protocol()
+	upgraded := members.Find(id.Member).GetRelease() == version.Release // the last release may have the same protocol
 	if upgraded || !slices.ContainsFunc(members, func(m *consensuspb.Member) bool { return version.Check(m.Protocol) != nil }) {
 		return nil
 	}
