@@ -79,6 +79,7 @@ func TestBadValuesAreRefused(t *testing.T) {
 		"monitoring: {alerts: true}": "requires monitoring.podMonitor",
 
 		"compaction: {mode: revision}":                              "number of revisions",
+		"networkPolicy: {allClients: 'false'}":                      "allClients",
 		"extraArgs: [--force-new-cluster]":                          "separate cluster",
 		"extraEnv: [{name: ETCD_FORCE_NEW_CLUSTER, value: 'true'}]": "separate cluster",
 	} {

@@ -19,19 +19,24 @@ var callers = map[string]labels.Set{
 	"shop/other":            {},
 	"shop/tool":             {"app.kubernetes.io/component": "tool", "app.kubernetes.io/name": "quartet", "app.kubernetes.io/instance": "db-quartet"},
 	"monitoring/prometheus": {},
+	"observability/scraper": {},
 	"web/app":               {"app": "cart"},
 }
 
 // admitted returns the sorted names of the callers that a policy admits to a port, and the address ranges.
+// A rule without peers adds "everyone".
 func admitted(t *testing.T, policy *networkingv1.NetworkPolicy, port int) string {
 	t.Helper()
 	var names []string
 	for _, rule := range policy.Spec.Ingress {
-		if len(rule.From) == 0 || len(rule.Ports) == 0 {
-			t.Errorf("%s has a rule for every address or every port: %v", policy.Name, rule)
+		if len(rule.Ports) == 0 {
+			t.Errorf("%s has a rule for every port: %v", policy.Name, rule)
 		}
 		if !slices.ContainsFunc(rule.Ports, func(p networkingv1.NetworkPolicyPort) bool { return p.Port.IntValue() == port }) {
 			continue
+		}
+		if len(rule.From) == 0 {
+			names = append(names, "everyone")
 		}
 		for _, peer := range rule.From {
 			names = append(names, selectedBy(t, peer)...)
@@ -69,8 +74,8 @@ func selectedBy(t *testing.T, peer networkingv1.NetworkPolicyPeer) (names []stri
 func TestPoliciesAdmitOnlyTheListedPeers(t *testing.T) {
 	const namespace, prometheus = "shop/app shop/other shop/tool", "monitoring/prometheus"
 	examples := regexp.MustCompile(`(?m)^networkPolicy:\n(  .*\n)+`).FindAllString(readText(t, "README.md"), -1)
-	if len(examples) != 2 {
-		t.Fatalf("want two examples in the guide, got %q", examples)
+	if len(examples) != 3 {
+		t.Fatalf("want three examples in the guide, got %q", examples)
 	}
 	for _, test := range []struct{ values, clients, metrics string }{
 		{"", namespace, prometheus},
@@ -79,7 +84,11 @@ func TestPoliciesAdmitOnlyTheListedPeers(t *testing.T) {
 		{"networkPolicy: {monitoring: []}", namespace, namespace},
 		{"networkPolicy: {clients: [{podSelector: {matchLabels: {app: cart}}}]}", "shop/app shop/tool", prometheus},
 		{examples[0], namespace + " web/app", prometheus},
-		{examples[1] + "service: {type: LoadBalancer}", "0.0.0.0/0 ::/0 " + prometheus + " " + namespace + " web/app", prometheus},
+		{examples[1] + "service: {type: LoadBalancer}", "everyone", prometheus},
+		{examples[2], namespace, "observability/scraper"},
+		{"networkPolicy: {allClients: true, clients: [{podSelector: {}}], monitoring: []}", "everyone", namespace},
+		{"networkPolicy: {allClients: null}", namespace, prometheus}, // "helm upgrade --reuse-values" from 0.10.0
+		{"networkPolicy: {clients: [{ipBlock: {cidr: 0.0.0.0/0}}]}", "0.0.0.0/0 shop/tool", prometheus},
 	} {
 		text, ok := render(t, "gateways: {enabled: true}\nbackup: {enabled: true}\n"+test.values)
 		if !ok || strings.Count(text, "kind: NetworkPolicy") != 3 {
@@ -112,7 +121,7 @@ func TestExternalServiceNeedsClients(t *testing.T) {
 		if text, ok := render(t, service); ok || !strings.Contains(text, "networkPolicy.clients") {
 			t.Errorf("%s: want an error that names the value, got\n%.300s", kind, text)
 		}
-		for _, policy := range []string{"{enabled: false}", "{clients: [{ipBlock: {cidr: 192.0.2.0/24}}]}"} {
+		for _, policy := range []string{"{enabled: false}", "{allClients: true}", "{clients: [{ipBlock: {cidr: 192.0.2.0/24}}]}"} {
 			if text, ok := render(t, service+"networkPolicy: "+policy); !ok {
 				t.Errorf("%s with %s: %s", kind, policy, text)
 			}
@@ -126,6 +135,7 @@ func TestNotesSayWhoIsAdmitted(t *testing.T) {
 		"migrate: {from: ['http://a:2379']}": {"only the pods of the namespace shop"},
 		"networkPolicy: {clients: [{podSelector: {}}]}": {"the peers in networkPolicy.clients", "network plugin"},
 		"networkPolicy: {enabled: false}":               {"every address", "networkPolicy.enabled"},
+		"networkPolicy: {allClients: true}":             {"client port admits every address", "networkPolicy.allClients"},
 	} {
 		cmd := exec.CommandContext(t.Context(), "helm", "install", "db", "chart", "--namespace=shop", "--values=-", "--dry-run=client")
 		cmd.Stdin = strings.NewReader(values)

@@ -56,7 +56,7 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 service:
-  type: ClusterIP # NodePort and LoadBalancer require networkPolicy.clients
+  type: ClusterIP # NodePort and LoadBalancer require networkPolicy.clients or networkPolicy.allClients
   annotations: {}
 
 # With gateways, the client Service leads to them instead of the members.
@@ -133,9 +133,10 @@ migrate:
 # The policies have no effect unless the cluster's network plugin enforces them.
 networkPolicy:
   enabled: true
+  # Admit every address to the client port, whatever "clients" lists. The other ports stay restricted.
+  allClients: false
   # The peers that may reach the client port and the metrics port, as in the "from" of a NetworkPolicy.
-  # An empty list admits the pods of the release's namespace, which is [{podSelector: {}}]. Every address is
-  # [{namespaceSelector: {}}, {ipBlock: {cidr: 0.0.0.0/0}}, {ipBlock: {cidr: "::/0"}}].
+  # An empty list admits the pods of the release's namespace, which is [{podSelector: {}}].
   clients: []
   monitoring:
     - namespaceSelector:

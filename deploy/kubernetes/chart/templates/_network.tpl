@@ -20,8 +20,10 @@ spec:
       from: {{ $values.networkPolicy.monitoring | default $ownNamespace | toJson }}
     {{- if ne $component "backup" }}
     - ports: [{port: 2379}]
+      {{- if not $values.networkPolicy.allClients }}
       from: {{- $values.networkPolicy.clients | default $ownNamespace | toYaml | nindent 8 }}
         {{- include "quartet.peers" (list $root "member" "backup" "tool") }}
+      {{- end }}
     {{- end }}
     {{- if eq $component "member" }}
     - ports: [{port: 2380}]

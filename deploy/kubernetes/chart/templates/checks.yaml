@@ -5,8 +5,8 @@
 {{- if and (eq .Values.compaction.mode "revision") (regexMatch "[smh]" (toJson .Values.compaction.retention)) }}
 {{- fail "compaction.retention must be a number of revisions if compaction.mode is revision" }}
 {{- end }}
-{{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.clients) (has .Values.service.type (list "NodePort" "LoadBalancer")) }}
-{{- fail (printf "service.type is %s, but the network policy admits only the pods of the release's namespace; list the clients in networkPolicy.clients; see \"Admit other clients\" in the manual" .Values.service.type) }}
+{{- if and .Values.networkPolicy.enabled (not .Values.networkPolicy.clients) (not .Values.networkPolicy.allClients) (has .Values.service.type (list "NodePort" "LoadBalancer")) }}
+{{- fail (printf "service.type is %s, but the network policy admits only the pods of the release's namespace; list the clients in networkPolicy.clients, or set networkPolicy.allClients; see \"Admit other clients\" in the manual" .Values.service.type) }}
 {{- end }}
 {{- with .Values.auth.existingSecret }}
 {{- /* A member removes the newline from its password file, but the variables of the backup and the Jobs keep it. */}}
