@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -12,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
@@ -19,7 +21,14 @@ import (
 // clientAs returns a client with the password of a user that add has created.
 func (u *users) clientAs(name string) *clientv3.Client {
 	u.t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: u.tg.Endpoints(), Username: name, Password: name, Logger: zap.NewNop()})
+	return u.clientWith(clientv3.Config{Endpoints: u.tg.Endpoints(), Username: name, Password: name})
+}
+
+// clientWith returns a client that ends with the test.
+func (u *users) clientWith(config clientv3.Config) *clientv3.Client {
+	u.t.Helper()
+	config.Logger = zap.NewNop()
+	c, err := clientv3.New(config)
 	u.must(c, err)
 	u.t.Cleanup(func() { c.Close() })
 	return c
@@ -40,70 +49,140 @@ func (u *users) write(key string) {
 	u.must(pb.NewKVClient(u.tg.conn).Put(u.ctx, &pb.PutRequest{Key: []byte(key)}))
 }
 
-func TestWatchersEndWithTheirPermission(t *testing.T) {
+func TestWatchersEndWithTheirAccess(t *testing.T) {
 	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
-		anonymous := u.established(tg.client, "a")
+		var anonymous []clientv3.WatchChan
+		for range 50 { // clientv3 can deadlock if it resumes several watchers and they are refused
+			anonymous = append(anonymous, u.established(tg.client, "a"))
+		}
 		u.enable()
 		u.write("a")
-		if r := <-anonymous; !errors.Is(r.Err(), rpctypes.ErrUserEmpty) {
-			t.Errorf("an anonymous watcher gets %+v after auth was enabled", r)
-		}
-		u.loseOnePermission()
-		for i, change := range []func(name string){
-			func(name string) { u.must(u.auth.UserDelete(u.ctx, &pb.AuthUserDeleteRequest{Name: name})) },
-			func(name string) { u.must(u.auth.RoleDelete(u.ctx, &pb.AuthRoleDeleteRequest{Role: name})) },
-			func(name string) {
+		checks := []func(){
+			u.loseOnePermission(), u.loseOnePermissionOfClientv3(),
+			u.loseAllPermissions("deleted", func(name string) { u.must(u.auth.UserDelete(u.ctx, &pb.AuthUserDeleteRequest{Name: name})) }),
+			u.loseAllPermissions("no-role", func(name string) { u.must(u.auth.RoleDelete(u.ctx, &pb.AuthRoleDeleteRequest{Role: name})) }),
+			u.loseAllPermissions("revoked", func(name string) {
 				u.must(u.auth.UserRevokeRole(u.ctx, &pb.AuthUserRevokeRoleRequest{Name: name, Role: name}))
-			},
-		} {
-			u.loseAllPermissions(fmt.Sprint("user", i), change)
+			}),
+		}
+		u.loseThePassword()
+		for _, check := range checks { // each watcher waits for its permission to return, so these waits overlap
+			check()
+		}
+		for _, events := range anonymous {
+			if r := <-events; !errors.Is(r.Err(), rpctypes.ErrUserEmpty) {
+				t.Fatalf("an anonymous watcher gets %+v after auth was enabled", r)
+			}
 		}
 	}, harness.Compact, harness.Split)
 }
 
-// loseOnePermission checks that the other watcher of a stream notices neither that nor a new password.
-func (u *users) loseOnePermission() {
-	u.add("both", perm(authpb.Permission_READ, "a", ""), perm(authpb.Permission_READ, "b", ""))
-	stream, err := pb.NewWatchClient(u.tg.conn).Watch(u.as("both"))
+// rawWatch returns a stream with one watcher for each key.
+func (u *users) rawWatch(ctx context.Context, conn *grpc.ClientConn, keys ...string) pb.Watch_WatchClient {
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	u.must(stream, err)
-	for _, key := range []string{"a", "b"} {
+	for _, key := range keys {
 		u.must(nil, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key)}}}))
 		u.must(stream.Recv())
 	}
-	u.must(u.auth.UserChangePassword(u.ctx, &pb.AuthUserChangePasswordRequest{Name: "both", Password: "new"}))
+	return stream
+}
+
+// observe returns an Observe call that has reported its first leader.
+func (u *users) observe(name string) v3electionpb.Election_ObserveClient {
+	leaders, err := v3electionpb.NewElectionClient(u.tg.conn).Observe(u.as(name), &v3electionpb.LeaderRequest{Name: []byte(name)})
+	u.must(leaders, err)
+	u.must(leaders.Recv())
+	return leaders
+}
+
+// loseOnePermission checks that the other watcher of a stream does not notice that.
+func (u *users) loseOnePermission() (check func()) {
+	u.add("both", perm(authpb.Permission_READ, "a", ""), perm(authpb.Permission_READ, "b", ""))
+	stream := u.rawWatch(u.as("both"), u.tg.conn, "a", "b")
 	u.must(u.auth.RoleRevokePermission(u.ctx, &pb.AuthRoleRevokePermissionRequest{Role: "both", Key: []byte("a")}))
-	u.write("a")
-	u.write("b")
-	canceled, err := stream.Recv()
-	if err != nil || canceled.WatchId != 0 || !canceled.Canceled || canceled.CancelReason != rpctypes.ErrGRPCPermissionDenied.Error() {
-		u.t.Fatalf("got %v, %v; want the cancellation of the first watcher", canceled, err)
+	u.must(pb.NewKVClient(u.tg.conn).Txn(u.ctx, &pb.TxnRequest{Success: ops(&pb.PutRequest{Key: []byte("a")}, &pb.PutRequest{Key: []byte("b")})}))
+	return func() {
+		kept, err := stream.Recv()
+		if err != nil || kept.WatchId != 1 || len(kept.Events) != 1 {
+			u.t.Fatalf("got %v, %v; want the event of the second watcher", kept, err)
+		}
+		canceled, err := stream.Recv()
+		if err != nil || canceled.WatchId != 0 || !canceled.Canceled || canceled.CancelReason != rpctypes.ErrGRPCPermissionDenied.Error() {
+			u.t.Fatalf("got %v, %v; want the cancellation of the first watcher", canceled, err)
+		}
 	}
-	kept, err := stream.Recv()
-	if err != nil || kept.WatchId != 1 || len(kept.Events) != 1 {
-		u.t.Fatalf("got %v, %v; want the event of the second watcher", kept, err)
+}
+
+// loseOnePermissionOfClientv3 checks that one watcher learns the reason, and that the other one continues.
+func (u *users) loseOnePermissionOfClientv3() (check func()) {
+	u.add("mixed", perm(authpb.Permission_READ, "c", ""), perm(authpb.Permission_READ, "d", ""))
+	c := u.clientAs("mixed")
+	lost := u.established(c, "c")
+	kept := u.established(c, "d")
+	u.must(u.auth.RoleRevokePermission(u.ctx, &pb.AuthRoleRevokePermissionRequest{Role: "mixed", Key: []byte("c")}))
+	u.write("c")
+	return func() {
+		if r := <-lost; !strings.Contains(fmt.Sprint(r.Err()), rpctypes.ErrPermissionDenied.Error()) {
+			u.t.Errorf("the watcher without its permission gets %+v", r)
+		}
+		u.write("d")
+		if r := <-kept; len(r.Events) != 1 {
+			u.t.Errorf("the other watcher gets %+v", r)
+		}
+	}
+}
+
+// loseThePassword checks that no kind of stream receives a write that follows a new password.
+func (u *users) loseThePassword() {
+	const name, leader = "leaked", "leaked/leader"
+	u.add(name, perm(authpb.Permission_READ, name+"/", name+"0"))
+	u.write(leader)
+	events := u.established(u.clientAs(name), leader)
+	result := make(chan clientv3.WatchResponse, 1)
+	go func() { result <- nextResult(events) }() // clientv3 drops an error that is not read in time
+	raw := u.rawWatch(u.as(name), u.tg.conn, leader)
+	leaders := u.observe(name)
+	u.must(u.auth.UserChangePassword(u.ctx, &pb.AuthUserChangePasswordRequest{Name: name, Password: "new"}))
+	u.write(leader)
+	if r := <-result; !errors.Is(r.Err(), rpctypes.ErrAuthFailed) {
+		u.t.Errorf("clientv3 with the old password gets %+v", r)
+	}
+	for _, got := range []string{outcome(second(raw.Recv())), outcome(second(leaders.Recv()))} {
+		if !strings.HasPrefix(got, "Unavailable") || !strings.HasSuffix(got, "log in again") {
+			u.t.Errorf("a stream with the old token gets %s", got)
+		}
 	}
 }
 
 // loseAllPermissions checks that a watch of clientv3 and an Observe end with etcd's error after a change.
-func (u *users) loseAllPermissions(name string, change func(name string)) {
+func (u *users) loseAllPermissions(name string, change func(name string)) (check func()) {
 	leader := name + "/leader"
 	u.add(name, perm(authpb.Permission_READ, name+"/", name+"0"))
 	u.write(leader)
 	events := u.established(u.clientAs(name), leader)
-	ctx, cancel := context.WithCancel(u.as(name))
-	defer cancel()
-	leaders, err := v3electionpb.NewElectionClient(u.tg.conn).Observe(ctx, &v3electionpb.LeaderRequest{Name: []byte(name)})
-	u.must(leaders, err)
-	u.must(leaders.Recv())
+	leaders := u.observe(name)
 	change(name)
 	u.write(leader)
-	if r := <-events; !errors.Is(r.Err(), rpctypes.ErrPermissionDenied) {
-		u.t.Errorf("the watch of %s gets %+v", name, r)
+	return func() {
+		if r := <-events; !errors.Is(r.Err(), rpctypes.ErrPermissionDenied) {
+			u.t.Errorf("the watch of %s gets %+v", name, r)
+		}
+		r, err := leaders.Recv()
+		if !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
+			u.t.Errorf("Observe of %s gets %v, %v", name, r, err)
+		}
 	}
-	r, err := leaders.Recv()
-	if !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
-		u.t.Errorf("Observe of %s gets %v, %v", name, r, err)
+}
+
+// nextResult returns the next response that is not a progress notification.
+func nextResult(events clientv3.WatchChan) clientv3.WatchResponse {
+	for r := range events {
+		if !r.IsProgressNotify() {
+			return r
+		}
 	}
+	return clientv3.WatchResponse{}
 }

@@ -12,8 +12,9 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// checkRevocation deletes users again and again during the faults of the nemeses, while they watch a key at every endpoint.
-// No watcher may receive a value that is written after the deletion of its user.
+// checkRevocation withdraws the access of users again and again during the faults of the nemeses, while they watch a key at
+// every endpoint. Each user first loses its role for one write, which its watchers must not skip. The user is then deleted or
+// gets another password, and no watcher may receive a later value.
 func (o *operator) checkRevocation() {
 	const lasts = 15 * time.Second
 	if !o.settings.Auth {
@@ -33,23 +34,52 @@ func (o *operator) checkRevocation() {
 		name := fmt.Sprint("revoked-", i)
 		watching := metadata.AppendToOutgoingContext(faulty, rpctypes.TokenFieldNameGRPC, o.addRoot(name))
 		for _, m := range o.hosts() {
-			running.Go(func() {
-				for r := range clients[m].Watch(watching, name) {
-					if len(r.Events) > 0 {
-						o.fail("%s sends revision %d to a deleted user", m, r.Header.Revision)
-					}
-				}
-			})
+			running.Go(func() { o.followRevoked(m, clients[m].Watch(watching, name)) })
 		}
 		time.Sleep(monitorPause)
-		o.until("a deleted user", func(ctx context.Context) error {
-			_, err := o.client.UserDelete(ctx, name)
+		o.write(name, "with the role")
+		o.until("a revoked role", func(ctx context.Context) error {
+			_, err := o.client.UserRevokeRole(ctx, name, "root")
+			return ignore(err, rpctypes.ErrRoleNotGranted)
+		})
+		o.write(name, "without the role")
+		o.addRoot(name)
+		o.write(name, "with the role again")
+		o.until("withdrawn access", func(ctx context.Context) (err error) {
+			if i%2 == 0 {
+				_, err = o.client.UserDelete(ctx, name)
+			} else {
+				_, err = o.client.UserChangePassword(ctx, name, "another")
+			}
 			return ignore(err, rpctypes.ErrUserNotFound)
 		})
-		o.until("a write after the deletion", func(ctx context.Context) error {
-			_, err := o.client.Put(ctx, name, "secret")
-			return err
-		})
+		o.write(name, secretValue)
+	}
+}
+
+// secretValue is written after the watchers of a key have lost their access.
+const secretValue = "secret"
+
+func (o *operator) write(key, value string) {
+	o.until("a write "+value, func(ctx context.Context) error {
+		_, err := o.client.Put(ctx, key, value)
+		return err
+	})
+}
+
+// followRevoked fails the run if a watcher skips a version of its key, or receives secretValue.
+func (o *operator) followRevoked(m *machine, responses clientv3.WatchChan) {
+	var version int64
+	for r := range responses {
+		for _, event := range r.Events {
+			if string(event.Kv.Value) == secretValue {
+				o.fail("%s sends revision %d to a user without access", m, event.Kv.ModRevision)
+			}
+			if version > 0 && event.Kv.Version != version+1 {
+				o.fail("%s sends version %d of %s after version %d", m, event.Kv.Version, event.Kv.Key, version)
+			}
+			version = event.Kv.Version
+		}
 	}
 }
 

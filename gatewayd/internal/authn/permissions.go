@@ -15,47 +15,7 @@ import (
 	"github.com/quartet-kv/quartet/services/store"
 )
 
-// This file has the checks of key permissions that no store makes: for watches, cached reads and leases.
-
-// Watch returns an error unless the caller may watch a range. It records the user of the stream's token for Watcher.
-func (g *Guard) Watch(ctx context.Context, key, end []byte) error {
-	s, err := g.confirmedOrStale(ctx, needsNothing)
-	if err == nil && s.Version < g.announced.Load() {
-		// The copy is known to be stale, and the change feed would deliver new events.
-		s, err = g.fromStore(ctx)
-	}
-	if err != nil || !s.Enabled {
-		return err
-	}
-	caller, err := g.caller(ctx, s)
-	if err != nil {
-		return err
-	}
-	if in, ok := ctx.Value(streamKey{}).(*stream); ok {
-		in.user.Store(&caller.User)
-	}
-	return s.Read(caller, key, end)
-}
-
-// Watcher returns the caller of a stream that Watch has admitted. Its token may have expired or have been revoked since,
-// because only the loss of a permission ends a watcher. A stream that was admitted without auth is anonymous, unless its
-// certificate names a user.
-func (g *Guard) Watcher(ctx context.Context) auth.Caller {
-	caller := auth.Caller{Revision: auth.AnyRevision}
-	in, hasToken := ctx.Value(streamKey{}).(*stream)
-	switch {
-	case hasToken && in.user.Load() != nil:
-		caller.User = *in.user.Load()
-	case !hasToken && g.CertNames:
-		caller.User = commonName(ctx)
-	}
-	return caller
-}
-
-// Recheck returns an error unless the caller of a stream that Watch has admitted may still watch a range.
-func (g *Guard) Recheck(ctx context.Context, key, end []byte) error {
-	return g.state.Load().Read(g.Watcher(ctx), key, end)
-}
+// This file has the checks of key permissions that no store makes for cached reads and leases. watcher.go has those for watches.
 
 // Rules returns the copy of the users and roles, or nil before it is loaded. Each change returns another pointer.
 func (g *Guard) Rules() *auth.State { return g.state.Load() }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/services/lib/auth"
 )
@@ -29,8 +28,8 @@ func (g *Guard) presentedUser(ctx context.Context, s *auth.State) string {
 // loginOf returns the user whose client has logged in for a new stream, or nil. Such a client logs in again for its next
 // stream, whereas any other client uses the same token again. clientv3 logs in when it starts and before each stream, and
 // sends its previous token with the login. So the token of such a stream is new, and renews another one.
-func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth.Caller) *auth.User {
-	if !rpc.LogsInForStreams(ctx) || c.Revision < s.Revision {
+func (g *Guard) loginOf(ctx context.Context, s *auth.State, token, user string) *auth.User {
+	if !rpc.LogsInForStreams(ctx) {
 		return nil
 	}
 	ttl := g.TokenTTL
@@ -47,14 +46,14 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token string, c auth
 	if g.clock.Now().Wall.Sub(issued).Abs() > loginWithin {
 		return nil
 	}
-	return s.User(c.User)
+	return s.User(user)
 }
 
 // MayReopen reports whether the client of a stream could authenticate for another one. It uses the copy of users and roles,
-// and does not block. The permissions need no check, because a watcher that has lost its permission has ended.
+// and does not block. It does not check permissions, because the next gateway accepts each watcher that has a note.
 func (g *Guard) MayReopen(ctx context.Context) bool {
 	s := g.state.Load()
-	if s == nil || s.Version < g.announced.Load() || certificateExpired(ctx) {
+	if s == nil || s.Version < g.announced.Load() {
 		return false
 	}
 	return !s.Enabled || g.nextUser(ctx, s) != ""
@@ -64,12 +63,9 @@ func (g *Guard) MayReopen(ctx context.Context) bool {
 func (g *Guard) nextUser(ctx context.Context, s *auth.State) string {
 	token, ok := tokenOf(ctx)
 	if !ok {
-		if g.CertNames {
-			return commonName(ctx)
-		}
-		return ""
+		return g.certifiedUser(ctx)
 	}
-	if in, _ := ctx.Value(streamKey{}).(*stream); in != nil && in.login != nil {
+	if in := streamOf(ctx); in != nil && in.login != nil {
 		now := s.User(string(in.login.Name))
 		if now == nil || now.Generation != in.login.Generation {
 			return "" // the password has changed
@@ -81,10 +77,4 @@ func (g *Guard) nextUser(ctx context.Context, s *auth.State) string {
 		return ""
 	}
 	return t.user
-}
-
-// certificateExpired reports whether the client's certificate would be refused on a new connection.
-func certificateExpired(ctx context.Context) bool {
-	state, ok := listener.TLSOf(ctx)
-	return ok && len(state.PeerCertificates) > 0 && time.Now().After(state.PeerCertificates[0].NotAfter)
 }

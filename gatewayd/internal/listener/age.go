@@ -28,8 +28,10 @@ func NoteCall(ctx context.Context, tolerant bool) {
 }
 
 // limitAge calls retire when the new connection c is about as old as age.
-func (c *client) limitAge(age time.Duration) {
-	timer := time.AfterFunc(age-rand.N(age)/ageJitterDivisor, c.retire)
+func (c *client) limitAge(age time.Duration) { c.retireAfter(age - rand.N(age)/ageJitterDivisor) }
+
+func (c *client) retireAfter(wait time.Duration) {
+	timer := time.AfterFunc(wait, c.retire)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
 }
 

@@ -52,6 +52,8 @@ type Config struct {
 	CAs *trust.CAs
 	// Record, unless nil, receives the result of each TLS handshake.
 	Record func(*tls.Conn, error)
+	// Acceptance, unless nil, says whether the port still accepts the certificates of its connections; see withdraw.go.
+	Acceptance func(last *trust.Acceptance) *trust.Acceptance
 	// Plain accepts connections without TLS, beside those with it if TLS is set.
 	Plain bool
 	// Log, unless nil, is told why handshakes fail, once in refusalEvery.
@@ -70,6 +72,8 @@ type Port struct {
 	standby atomic.Pointer[Line]
 	refused atomic.Int64 // when a refusal was last logged, in Unix nanoseconds
 
+	register register
+
 	connected  context.Context // ends with Disconnect
 	disconnect context.CancelFunc
 }
@@ -78,6 +82,7 @@ type Port struct {
 func New(l net.Listener, c Config) *Port {
 	p := &Port{config: c, listener: l, GRPC: newLine(l.Addr()), HTTP: newLine(l.Addr())}
 	p.connected, p.disconnect = context.WithCancel(context.Background())
+	p.register.conns = make(map[*accepted]struct{})
 	if c.TLS != nil {
 		p.config.TLS = c.TLS.Clone()
 		p.config.TLS.NextProtos = []string{"h2", "http/1.1"}
@@ -103,6 +108,9 @@ func (p *Port) Run(ctx context.Context) error {
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { p.listener.Close() })
 	defer stop()
+	if p.config.Acceptance != nil {
+		arrivals.Go(func() { p.reviewPeriodically(ctx) })
+	}
 	giveUp := make([]context.CancelFunc, arrivalsMax) // of the latest arrivals
 	for i := 0; ; i = (i + 1) % arrivalsMax {
 		conn, err := p.listener.Accept()
@@ -125,9 +133,9 @@ func (p *Port) Run(ctx context.Context) error {
 		giveUp[i] = done
 		arrivals.Go(func() {
 			defer done()
-			conn := accepted{conn, context.AfterFunc(p.connected, func() { conn.Close() })}
-			if !p.arrive(ctx, conn) {
-				conn.Close()
+			a := &accepted{Conn: conn, register: &p.register, forget: context.AfterFunc(p.connected, func() { conn.Close() })}
+			if !p.arrive(ctx, a) {
+				a.Close()
 			}
 		})
 	}
@@ -140,20 +148,26 @@ func (p *Port) Disconnect() { p.disconnect() }
 // accepted is a connection that Disconnect closes.
 type accepted struct {
 	net.Conn
-	forget func() bool
+	forget    func() bool
+	register  *register
+	certified *certified // nil without a verified client certificate
 }
 
-func (a accepted) Close() error {
+func (a *accepted) Close() error {
 	a.forget()
+	a.register.remove(a)
 	return a.Conn.Close()
 }
 
 // arrive classifies a connection, and reports whether a server has accepted it.
-func (p *Port) arrive(ctx context.Context, conn net.Conn) bool {
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	found, line := p.recognize(ctx, conn)
-	if !stop() || line == nil || conn.SetDeadline(time.Time{}) != nil {
+func (p *Port) arrive(ctx context.Context, a *accepted) bool {
+	stop := context.AfterFunc(ctx, func() { a.Close() })
+	found, line := p.recognize(ctx, a)
+	if !stop() || line == nil || a.SetDeadline(time.Time{}) != nil {
 		return false
+	}
+	if secure := tlsConn(found); secure != nil {
+		p.enroll(a, secure.ConnectionState(), line)
 	}
 	ctx, cancel := context.WithTimeout(ctx, holdMax)
 	defer cancel()
@@ -212,12 +226,18 @@ func (p *Port) handshake(ctx context.Context, a *arrival) (net.Conn, *Line) {
 	return p.classifyHTTP2(secure)
 }
 
-// maybeLog tells of a failed handshake, but not of a probe that connects and leaves.
+// maybeLog logs a failed handshake, but not a probe that connects and leaves.
 func (p *Port) maybeLog(client net.Conn, err error) {
-	last, now := p.refused.Load(), time.Now().UnixNano()
-	if p.config.Log != nil && !errors.Is(err, io.EOF) && time.Duration(now-last).Abs() >= refusalEvery && p.refused.CompareAndSwap(last, now) {
+	if !errors.Is(err, io.EOF) && p.mayLog() {
 		p.config.Log.Warn("rejected connection on client endpoint", "peer", client.RemoteAddr().String(), "err", err)
 	}
+}
+
+// mayLog reports whether the port may log a refusal now. It is true once in refusalEvery.
+func (p *Port) mayLog() bool {
+	last := p.refused.Load()
+	now := time.Now().UnixNano()
+	return p.config.Log != nil && time.Duration(now-last).Abs() >= refusalEvery && p.refused.CompareAndSwap(last, now)
 }
 
 // arrival is a connection with what was read of it already.

@@ -19,10 +19,10 @@ func Find[T any](conn net.Conn) (layer T, ok bool) {
 	}
 }
 
-func (a accepted) NetConn() net.Conn { return a.Conn }
-func (a *arrival) NetConn() net.Conn { return a.Conn }
-func (c *client) NetConn() net.Conn  { return c.Conn }
-func (r relayed) NetConn() net.Conn  { return r.client }
+func (a *accepted) NetConn() net.Conn { return a.Conn }
+func (a *arrival) NetConn() net.Conn  { return a.Conn }
+func (c *client) NetConn() net.Conn   { return c.Conn }
+func (r relayed) NetConn() net.Conn   { return r.client }
 
 // tlsConn returns the client's TLS connection behind a connection of a Line, or nil without TLS.
 func tlsConn(conn net.Conn) *tls.Conn {

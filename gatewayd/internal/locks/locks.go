@@ -6,6 +6,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
+	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 )
 
 // Deps of the services.
@@ -104,13 +106,33 @@ func answer[Server, Request, Response any](ctx context.Context, d *Deps, r Reque
 	return method(serve(c), ctx, r)
 }
 
+// wait runs a call that waits for the keys of a lock or an election. etcd's implementation does not say why its watcher has
+// ended, so wait reports a loss of access during the call. If the token is the cause, clientv3 logs in and calls again.
+func (d *Deps) wait(ctx context.Context, name []byte, call func(context.Context) error) error {
+	key, end := keysOf(name)
+	denied := d.Authorize(ctx, key, end)
+	return d.UntilStop(ctx, func(ctx context.Context) error {
+		err := call(ctx)
+		if err == nil || denied != nil || ctx.Err() != nil {
+			return err
+		}
+		return cmp.Or(d.Authorize(ctx, key, end), err)
+	})
+}
+
+// keysOf returns the range of the keys of a lock or an election.
+func keysOf(name []byte) (key, end []byte) {
+	prefix := string(name) + "/"
+	return []byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))
+}
+
 type lock struct {
 	v3lockpb.UnsafeLockServer
 	d Deps
 }
 
 func (l *lock) Lock(ctx context.Context, r *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
-	err = l.d.UntilStop(ctx, func(ctx context.Context) (err error) {
+	err = l.d.wait(ctx, r.Name, func(ctx context.Context) (err error) {
 		resp, err = answer(ctx, &l.d, r, v3lock.NewLockServer, v3lockpb.LockServer.Lock)
 		return err
 	})
@@ -127,7 +149,7 @@ type election struct {
 }
 
 func (e *election) Campaign(ctx context.Context, r *v3electionpb.CampaignRequest) (resp *v3electionpb.CampaignResponse, err error) {
-	err = e.d.UntilStop(ctx, func(ctx context.Context) (err error) {
+	err = e.d.wait(ctx, r.Name, func(ctx context.Context) (err error) {
 		resp, err = answer(ctx, &e.d, r, v3election.NewElectionServer, v3electionpb.ElectionServer.Campaign)
 		return err
 	})
@@ -152,10 +174,10 @@ func (e *election) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*
 // etcd's implementation ends without an error if its read or its watch fails. Observe keeps that for a caller who never had
 // the permission, and otherwise reports the loss of it.
 func (e *election) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.Election_ObserveServer) error {
-	ctx, prefix := stream.Context(), string(r.Name)+"/"
-	key, end := []byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))
+	ctx := stream.Context()
+	key, end := keysOf(r.Name)
 	denied := e.d.Authorize(ctx, key, end)
-	paced := observer{stream, make(chan struct{}, 1)}
+	paced := observer{stream, make(chan struct{}, 1), func() error { return e.d.Recheck(ctx, key, end) }}
 	c, err := e.d.client(ctx, paced.sending)
 	if err != nil {
 		return err
@@ -168,13 +190,19 @@ func (e *election) Observe(r *v3electionpb.LeaderRequest, stream v3electionpb.El
 	return e.d.Recheck(ctx, key, end)
 }
 
-// observer keeps a token in sending while it sends.
+// observer keeps a token in sending while it sends. It checks the caller's credentials, because the watcher behind it has
+// those of Deps.Identity.
 type observer struct {
 	v3electionpb.Election_ObserveServer
 	sending chan struct{}
+	recheck func() error
 }
 
 func (o observer) Send(r *v3electionpb.LeaderResponse) error {
+	err := o.recheck()
+	if rpc.NeedsNewCredentials(err) {
+		return err
+	}
 	o.sending <- struct{}{}
 	defer func() { <-o.sending }()
 	return o.Election_ObserveServer.Send(r)

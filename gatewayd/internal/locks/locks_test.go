@@ -88,7 +88,7 @@ func TestStoppedObserverReceivesNoEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := stoppedClient{read: make(chan struct{})}
 		events := &countingStream{}
-		o := observer{client, make(chan struct{}, 1)}
+		o := observer{client, make(chan struct{}, 1), func() error { return nil }}
 		go o.Send(nil)
 		synctest.Wait()
 		go pacedStream{events, o.sending}.RecvMsg(nil)

@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/quartet-kv/quartet/gatewayd/internal/codec"
+	"github.com/quartet-kv/quartet/gatewayd/internal/listener"
 	"github.com/quartet-kv/quartet/gatewayd/internal/request"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/lib/errs"
@@ -34,7 +35,7 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary)
 	if err == nil {
 		err = e.checkLearner(ctx, info.FullMethod, req)
-	} else if errors.Is(err, rpctypes.ErrGRPCTimeout) && Resumes(ctx) {
+	} else if (errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, ErrCertificateWithdrawn)) && Resumes(ctx) {
 		err = WriteError(errNotProposed) // the handler has not run, so clientv3 may repeat even a write
 	}
 	if record.Lap(request.Auth); err == nil {
@@ -108,13 +109,16 @@ func (e *Edge) UntilStop(ctx context.Context, call func(context.Context) error) 
 	return err
 }
 
+// untilEnded runs call with a context that ends when the gateway stops, when a required leader is missing, or when the
+// client's certificate is withdrawn. It then returns that cause instead of the call's error.
 func (e *Edge) untilEnded(ctx context.Context, leaderRequired bool, call func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer e.streams.enter(cancel, leaderRequired)()
+	defer context.AfterFunc(listener.Withdrawn(ctx), func() { cancel(ErrCertificateWithdrawn) })()
 	err := call(ctx)
 	cause := context.Cause(ctx)
-	if errors.Is(cause, rpctypes.ErrGRPCNoLeader) || errors.Is(cause, rpctypes.ErrGRPCStopped) || errors.Is(cause, ErrKeyReplaced) {
+	if errors.Is(cause, rpctypes.ErrGRPCNoLeader) || errors.Is(cause, rpctypes.ErrGRPCStopped) || NeedsNewCredentials(cause) {
 		return cause
 	}
 	return err
@@ -128,9 +132,13 @@ func (e *Edge) Stop() {
 	}
 }
 
-// checkCall runs the checks that do not depend on the request message: the client's API version, the
-// require-leader metadata, the quorum for methods that bypass the log, and the caller.
+// checkCall runs the checks that do not depend on the request message: the client's certificate and API
+// version, the require-leader metadata, the quorum for methods that bypass the log, and the caller.
 func (e *Edge) checkCall(ctx context.Context, method, kind string) (_ context.Context, leaderRequired bool, err error) {
+	err = CheckCertificate(ctx)
+	if err != nil {
+		return ctx, false, err
+	}
 	v := metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataClientAPIVersionKey)
 	if len(v) > 0 && !utf8.ValidString(v[0]) {
 		return ctx, false, rpctypes.ErrGRPCInvalidClientAPIVersion

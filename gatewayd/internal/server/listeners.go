@@ -207,6 +207,7 @@ func (e *endpoint) createPort(t *transport.TLSInfo, budget *flow.Budget, log *sl
 		config.TLS = e.files.Config
 		config.CAs = e.files.CAs
 		config.Record = e.files.Record
+		config.Acceptance = e.files.Acceptance
 	}
 	e.port = listener.New(budget.Listener(e.Listener), config)
 	if !e.grpc {

@@ -185,6 +185,7 @@ func (h *Hub) startReader(c *cohort) {
 
 // onResult gives a cohort's members the responses that their reader has found, and handles the end of the reader.
 func (h *Hub) onResult(r result) {
+	h.followRules()
 	c := r.cohort
 	if r.matched != nil {
 		h.giveMatched(c, r.matched)
@@ -314,6 +315,10 @@ func (h *Hub) giveGroup(c *cohort, g *group, found catchUp) {
 	given := 0
 	for _, w := range g.watchers {
 		if w.cohort != c {
+			continue
+		}
+		if h.judge(w) != nil {
+			h.doubt(w, found.first)
 			continue
 		}
 		switch {

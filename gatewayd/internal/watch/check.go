@@ -43,6 +43,9 @@ func (h *Hub) checkWatcher(w *watcher) {
 		invariant.Check(w.next <= w.cohort.to+1 && w.next <= h.current+1, "watcher %d reads revision %d of %d, current %d", w.id, w.next, w.cohort.to, h.current)
 	case early:
 		invariant.Check(w.told > h.current, "watcher %d waits for the change feed to reach revision %d, current %d", w.id, w.told, h.current)
+	case doubted:
+		_, pending := h.access.doubts[w.stream]
+		invariant.Check(pending, "watcher %d waits for a decision that is not pending", w.id)
 	case gone:
 		invariant.Check(false, "watcher %d is canceled but still registered", w.id)
 	}

@@ -13,6 +13,7 @@ type dispatchState struct {
 	header  mem.Buffer // of this entry's responses; nil until one is made
 	touched []*watcher
 	refused []*watcher
+	denied  []*watcher
 	// shared are this entry's responses with all of its events, by watch id;
 	// without and with prev_kv.
 	shared [2][]*Message
@@ -32,6 +33,9 @@ func (h *Hub) dispatchEntry(e *entry) {
 			h.metrics.refused.Inc()
 		}
 		h.becomeVictim(w, e.revision)
+	}
+	for _, w := range d.denied {
+		h.doubt(w, e.revision)
 	}
 	h.metrics.given(d.events)
 	clear(d.shared[0])
@@ -86,6 +90,10 @@ func reuse[T any](scratch []T) []T {
 // give offers a synced watcher its events of one revision.
 func (h *Hub) give(w *watcher, e *entry, events []mem.Buffer) {
 	d := &h.dispatch
+	if h.judge(w) != nil {
+		d.denied = append(d.denied, w)
+		return
+	}
 	if w.stream.full {
 		d.refused = append(d.refused, w)
 		return

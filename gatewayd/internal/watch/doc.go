@@ -6,7 +6,8 @@
 // A watcher receives every event in its key range from its start revision on, in order and exactly once. All events
 // of a transaction are in one response, which is split only if the watcher allows fragments or if the response does
 // not fit in memory (streamed.go). If that is impossible, the watcher is canceled as compacted or its stream ends.
-// A client that does not read delays no other client. A watcher that loses its permission is canceled (revoke.go).
+// A client that does not read delays no other client. No event reaches a client that could not read it with
+// a new request (access.go).
 //
 // A response with events has all of the watcher's events up to the revision of its header. The only exception is etcd's:
 // a backlog is split after 1,000 revisions, and such a response has the current revision. A backlog is also split at the
@@ -49,6 +50,7 @@
 //
 // The created response may have a revision that the gateway has served, but that the change feed has not delivered yet.
 // A watcher that starts at or before that revision is early until current reaches it, and then becomes unsynced.
+// A watcher is doubted from the first event that its client may not read. It becomes unsynced if the permission returns in time.
 //
 // # Invariants
 //

@@ -22,6 +22,8 @@ const (
 	resumeMax    = time.Minute
 	// lastNotesMax limits the time that a stopping gateway takes to leave its notes.
 	lastNotesMax = 400 * time.Millisecond
+	// endingNotesMax limits that time for streams that end because of their credentials or permissions.
+	endingNotesMax = 3 * time.Second
 )
 
 // Shed ends streams of clientv3 on old connections, within a quota, and returns their number. It pauses the streams until
@@ -106,15 +108,18 @@ func (h *Hub) settled(s *stream) bool {
 
 // mayMove reports whether the client of a stream would resume on another connection, and notice nothing.
 func (h *Hub) mayMove(s *stream) bool {
-	if s.full || s.load() == 0 || listener.Draining(s.rpc.Context()).Err() == nil {
-		return false
-	}
+	return s.load() > 0 && listener.Draining(s.rpc.Context()).Err() != nil && h.isUpToDate(s) && !h.mayRepeat(s) && h.mayReopen(s)
+}
+
+// isUpToDate reports whether all watchers of a stream are synced. The next events of any other watcher may be compacted
+// everywhere but in the ring.
+func (h *Hub) isUpToDate(s *stream) bool {
 	for w := range s.active() {
-		if w.state != synced { // its next events may be compacted everywhere but in the ring
+		if w.state != synced {
 			return false
 		}
 	}
-	return !h.mayRepeat(s) && h.mayReopen(s)
+	return !s.full
 }
 
 // mayRepeat reports whether a watcher of the stream may get an event again after a hand-over.
@@ -143,10 +148,12 @@ func (h *Hub) resumesCompacted(s *stream) bool {
 }
 
 // lastProgress returns the revision of the progress response that a watcher gets before its stream ends, or 0. A watcher
-// gets none for the revision of its last event, because old versions of clientv3 would receive that event again.
+// gets none for the revision of its last event, because old versions of clientv3 would receive that event again. If the stream
+// cannot stay, a watcher that has not asked for progress gets it where that prevents an event from before its start.
 func (h *Hub) lastProgress(w *watcher) int64 {
 	through := h.through(w)
-	if (w.notify || h.cfg.ProgressOnHandover) && through > w.lastEvent && through >= max(w.progressFrom, w.told) {
+	needed := w.stream.ending != nil && w.originMatches && w.lastEvent == 0
+	if (needed || w.notify || h.cfg.ProgressOnHandover) && through > w.lastEvent && through >= max(w.progressFrom, w.told) {
 		return through
 	}
 	return 0
@@ -174,21 +181,47 @@ func (h *Hub) endStreams(ctx context.Context, failed bool) {
 		}
 		h.sendLastProgress(s)
 		handed = append(handed, s)
-		if note := h.noteOf(s); len(note.Through) > 0 {
-			notes = append(notes, note)
-		}
+		notes = append(notes, h.noteOf(s))
 	}
 	h.wake()
 	h.mu.Unlock()
-	if len(notes) > 0 && h.deps.Notes != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastNotesMax)
-		defer cancel()
-		err := h.deps.Notes.LeaveNotes(ctx, notes)
-		if err != nil {
-			h.deps.Log.Debug("leaving notes about watchers at a store failed; quiet watchers may be canceled as compacted", "err", err)
-		}
-	}
+	h.leaveNotes(context.WithoutCancel(ctx), notes, lastNotesMax)
 	for _, s := range handed {
 		s.out.finish(rpctypes.ErrGRPCStopped)
+	}
+}
+
+// endAfterNotes ends streams with the status in their field ending, after an attempt to leave their notes.
+func (h *Hub) endAfterNotes(streams []*stream) {
+	var notes []*storepb.WatchNote
+	endings := make(map[*outbox]error)
+	for _, s := range streams {
+		h.sendLastProgress(s)
+		notes = append(notes, h.noteOf(s))
+		endings[s.out] = s.ending
+		for _, w := range s.watchers {
+			h.forget(w)
+		}
+	}
+	ctx := h.runCtx
+	h.readers.Go(func() {
+		h.leaveNotes(ctx, notes, endingNotesMax)
+		for out, err := range endings {
+			out.finish(err)
+		}
+	})
+}
+
+// leaveNotes passes the notes that are not empty to the stores. It is for streams that end even if that fails.
+func (h *Hub) leaveNotes(ctx context.Context, notes []*storepb.WatchNote, limit time.Duration) {
+	notes = slices.DeleteFunc(notes, func(note *storepb.WatchNote) bool { return len(note.Through) == 0 })
+	if len(notes) == 0 || h.deps.Notes == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	err := h.deps.Notes.LeaveNotes(ctx, notes)
+	if err != nil {
+		h.deps.Log.Debug("leaving notes about watchers at a store failed; quiet watchers may be canceled as compacted", "err", err)
 	}
 }

@@ -147,7 +147,8 @@ func TestWhichWatchersSearchForANote(t *testing.T) {
 		}
 		expect(g.client(), "noted", compacted, 0, "a client that does not resume")
 		c = g.clientv3()
-		expect(c, "secret", compacted, 0, "a denied watcher")
+		expect(g.clientv3(), "secret", inRing, 1, "a denied watcher")
+		expect(c, "secret", 0, 0, "a denied watcher that cannot be a resumed one")
 		expect(c, "k", inRing, 0, "a start in the ring")
 		expect(c, "noted", compacted, 1, "a compacted start")
 		expect(c, "also noted", compacted, 0, "a watcher in the same note")

@@ -57,10 +57,12 @@ type Deps struct {
 	// client sent it but for an empty key, which is "\0". Its error's text is
 	// the reason that the client sees. Nil allows everything. It may block.
 	Authorize func(ctx context.Context, key, rangeEnd []byte) error
-	// Rules returns the gateway's latest copy of the users and roles, and Caller the user of a stream that Authorize has
-	// admitted. They must not block. If Rules is nil, a watcher keeps its permission.
-	Rules  func() *auth.State
-	Caller func(ctx context.Context) auth.Caller
+	// Rules returns the gateway's latest copy of the users and roles. Recheck returns an error unless the client of ctx may
+	// receive an event of a range. Withdrawals returns a number that changes whenever a credential may have become invalid
+	// under the same rules. None of them may block. If Rules is nil, a watcher keeps its permission.
+	Rules       func() *auth.State
+	Recheck     func(ctx context.Context, key, rangeEnd []byte) error
+	Withdrawals func() uint64
 	// RulesChanged is signaled after each change of Rules.
 	RulesChanged <-chan struct{}
 	// MayReopen reports whether the client of ctx could open another stream. Nil means that it could. It must not block.
@@ -106,9 +108,9 @@ type Hub struct {
 	ring      ring
 	origins   origins
 	loginAt   dueTime        // when the last stream with a login was opened
-	rules     *auth.State    // with which all watchers were last checked
 	held      []*buspb.Batch // wait for newer rules
 	heldBytes int
+	access    access
 
 	streams     map[*stream]struct{}
 	index       *index[*watcher]       // the synced watchers
@@ -142,6 +144,7 @@ const (
 	canceled
 	progressed
 	drainedOutbox
+	outdated // the stream needs new credentials
 	closed
 )
 
@@ -175,6 +178,7 @@ func New(cfg Config, deps Deps) *Hub {
 		cohorts: make(map[*cohort]struct{}), waiting: make(map[*stream]struct{}), notified: make(map[*stream]struct{}),
 		early: make(map[*watcher]struct{}), starved: make(map[*stream]int64),
 		connections: make(map[string]*connection),
+		access:      access{period: 1, doubts: make(map[*stream]dueTime)},
 		rand:        rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 	}
 }
@@ -232,10 +236,11 @@ func (h *Hub) settle() {
 	}
 }
 
-// adjustTicker runs the ticker only while a stream has periodic progress, a watcher waits for a reader or for the
-// budget, or a burst may be in progress.
+// adjustTicker runs the ticker only while a stream has periodic progress, a watcher waits for a reader, for the budget or
+// for a decision on its access, or a burst may be in progress.
 func (h *Hub) adjustTicker() {
-	switch needed := len(h.notified) > 0 || len(h.unsynced) > 0 || len(h.starved) > 0 || h.burst.needsTicks(); {
+	needed := len(h.notified) > 0 || len(h.unsynced) > 0 || len(h.starved) > 0 || len(h.access.doubts) > 0 || h.burst.needsTicks()
+	switch {
 	case needed && h.ticker == nil:
 		h.ticker = h.deps.Clock.Ticker(min(tickMax, h.cfg.ProgressInterval/10))
 		clock.Wake(h.tickerStarted)
@@ -313,7 +318,12 @@ func (h *Hub) onRequest(r request) {
 			h.loginAt = s.openedAt
 		}
 	case created:
-		h.onCreate(s, r.create, r.denied, r.resume, r.arrival)
+		if s.ending == nil { // otherwise the client repeats the request on its next stream
+			h.onCreate(s, r.create, r.denied, r.resume, r.arrival)
+		}
+	case outdated:
+		s.ending = r.denied
+		h.noteDoubt(s)
 	case canceled:
 		h.onCancel(s, r.id)
 	case progressed:
@@ -336,4 +346,5 @@ func (h *Hub) onClosed(s *stream) {
 	delete(h.waiting, s)
 	delete(h.notified, s)
 	delete(h.starved, s)
+	delete(h.access.doubts, s)
 }

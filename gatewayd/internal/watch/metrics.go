@@ -54,13 +54,13 @@ func newMetrics(r prometheus.Registerer) *metrics {
 	return m
 }
 
-// observe copies the hub's sizes. An early watcher counts as unsynced.
+// observe copies the hub's sizes. An early or doubted watcher counts as unsynced.
 func (m *metrics) observe(h *Hub) {
 	m.streams.Set(float64(len(h.streams)))
 	m.ringBytes.Set(float64(h.ring.bytes))
 	m.ringRevisions.Set(float64(len(h.ring.entries)))
 	states := h.states
-	states[unsynced] += states[early]
+	states[unsynced] += states[early] + states[doubted]
 	all := 0
 	for s, g := range m.watchers {
 		if g != nil {

@@ -100,16 +100,16 @@ type resumption struct {
 	noted bool
 }
 
-// resume searches for a note if the start revision of a request is compacted, or would need a read of the history. One note
-// has all watchers of the old stream, so a client that resumes causes few searches.
-func (s *stream) resume(h *Hub, r *pb.WatchCreateRequest) resumption {
+// resume searches for a note if a request is denied, or if its start revision is compacted or would need a read of the
+// history. One note has all watchers of the old stream, so a client that resumes causes few searches.
+func (s *stream) resume(h *Hub, r *pb.WatchCreateRequest, denied bool) resumption {
 	if !s.resumes || h.deps.Notes == nil || r.StartRevision <= 0 {
 		return resumption{}
 	}
 	h.mu.Lock()
 	epoch, compacted, inRing := h.epoch, r.StartRevision < h.compact, r.StartRevision >= h.ring.first(h.current)
 	h.mu.Unlock()
-	if inRing && !compacted {
+	if inRing && !compacted && !denied {
 		return resumption{next: r.StartRevision}
 	}
 	if h.deps.Clock.Now()-s.note.at > noteKept {
@@ -117,7 +117,7 @@ func (s *stream) resume(h *Hub, r *pb.WatchCreateRequest) resumption {
 	}
 	id := noteIDOf(epoch, wantOf(r), r.StartRevision)
 	through, found := s.note.through[id]
-	if !found && (compacted || !s.note.missed) {
+	if !found && (compacted || denied || !s.note.missed) {
 		ctx, cancel := context.WithTimeout(s.rpc.Context(), findNoteMax)
 		defer cancel()
 		note, _ := h.deps.Notes.FindNote(ctx, id[:]) // after an error, the note is empty

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
@@ -45,7 +44,8 @@ func withRules(rules *atomic.Pointer[auth.State]) option {
 	rules.Store(&auth.State{})
 	return func(_ *watch.Config, d *watch.Deps) {
 		d.Rules = rules.Load
-		d.Caller = func(context.Context) auth.Caller { return auth.Anonymous }
+		d.Recheck = func(_ context.Context, key, end []byte) error { return rules.Load().Read(auth.Anonymous, key, end) }
+		d.Withdrawals = func() uint64 { return 0 }
 	}
 }
 
@@ -57,7 +57,7 @@ func TestEventsWaitForTheRulesOfTheirBatch(t *testing.T) {
 	}{{3, 1, true}, {3, 1, false}, {5000, 1, true}, {5000, 1, false}, {20, 1 << 20, false}} {
 		var rules atomic.Pointer[auth.State]
 		changed := make(chan struct{})
-		w := newWorld(t, withRules(&rules), func(_ *watch.Config, d *watch.Deps) { d.RulesChanged = changed })
+		w := newWorld(t, realClock(), withRules(&rules), func(_ *watch.Config, d *watch.Deps) { d.RulesChanged = changed })
 		w.put(put("a", "before"))
 		client := w.client()
 		client.watch(key("a"))
@@ -83,10 +83,10 @@ func TestEventsWaitForTheRulesOfTheirBatch(t *testing.T) {
 	}
 }
 
-func TestPermissionThatIsLostDuringACreateRefusesIt(t *testing.T) {
+func TestPermissionThatIsLostDuringACreateYieldsNoEvent(t *testing.T) {
 	var rules atomic.Pointer[auth.State]
 	var w *world
-	w = newWorld(t, withRules(&rules), func(_ *watch.Config, d *watch.Deps) {
+	w = newWorld(t, realClock(), withRules(&rules), func(_ *watch.Config, d *watch.Deps) {
 		d.Authorize = func(context.Context, []byte, []byte) error {
 			rules.Store(&auth.State{Enabled: true})
 			w.put(put("a", "2"))
@@ -95,38 +95,8 @@ func TestPermissionThatIsLostDuringACreateRefusesIt(t *testing.T) {
 	})
 	w.put(put("a", "1"))
 	c := w.client()
-	c.create(key("a"))
-	if got := c.recv(); !got.Created || !got.Canceled {
+	c.watch(key("a"))
+	if got := c.recv(); !got.Canceled || len(got.Events) > 0 {
 		t.Fatalf("got %v", got)
-	}
-}
-
-func TestWatcherSurvivesANewPasswordButNotANewUserOfItsName(t *testing.T) {
-	rulesAt := func(version, generation uint64) *auth.State {
-		user := &auth.User{User: &authpb.User{Name: []byte("bob"), Roles: []string{auth.Root}}, Generation: generation}
-		return &auth.State{Enabled: true, Version: version, Users: map[string]*auth.User{"bob": user}}
-	}
-	for name, c := range map[string]struct {
-		version, generation uint64
-		ends                bool
-	}{
-		"other changes":              {20, 5, false},
-		"password, then others":      {20, 11, false},
-		"others, then password":      {20, 20, false},
-		"deleted, added and granted": {13, 12, true},
-	} {
-		var rules atomic.Pointer[auth.State]
-		w := newWorld(t, withRules(&rules), func(_ *watch.Config, d *watch.Deps) {
-			d.Caller = func(context.Context) auth.Caller { return auth.Caller{User: "bob", Revision: auth.AnyRevision} }
-		})
-		rules.Store(rulesAt(10, 5))
-		w.put(put("a", "1"))
-		client := w.client()
-		client.watch(key("a"))
-		rules.Store(rulesAt(c.version, c.generation))
-		w.put(put("a", "2"))
-		if got := client.recv(); got.Canceled != c.ends {
-			t.Errorf("%s: got %v", name, got)
-		}
 	}
 }

@@ -69,10 +69,11 @@ func (h *Hub) progressPause() time.Duration {
 	return h.cfg.ProgressInterval + time.Duration(h.rand.Int64N(int64(h.cfg.ProgressInterval/10)))
 }
 
-// onTick advances the burst, and sends the periodic progress that is due.
+// onTick advances the burst, decides on the watchers in doubt, and sends the periodic progress that is due.
 func (h *Hub) onTick(now dueTime) {
 	h.burst.tick()
 	h.feedStarved()
+	h.resolveDoubts(now)
 	for s := range h.notified {
 		if now < s.progressAt {
 			continue

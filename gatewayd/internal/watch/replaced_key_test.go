@@ -24,14 +24,14 @@ func TestCreateIsDroppedIfTheSigningKeyIsReplacedWhileItWaits(t *testing.T) {
 	h := New(DefaultConfig(), Deps{
 		Floor: func() int64 { return 0 },
 		Authorize: func(context.Context, []byte, []byte) error {
-			end(rpc.ErrKeyReplaced)
+			end(rpc.ErrLogInAgain)
 			return rpctypes.ErrGRPCInvalidAuthToken
 		},
 	})
 	s := &stream{rpc: contextStream{ctx: ctx}, opened: make(chan struct{})}
 	close(s.opened)
 	create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}
-	if r, passed := s.read(h, create); passed {
-		t.Errorf("the hub gets the request, and would refuse it: %v", r.denied)
+	if r, passed := s.read(h, create); !passed || r.kind != outdated {
+		t.Errorf("the hub does not learn that the stream must end: %+v", r)
 	}
 }

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -44,6 +45,7 @@ type stream struct {
 	openedAt   dueTime
 	createdAt  dueTime // of the newest watcher
 	closed     bool
+	ending     error // the status with which the stream is being handed over, or nil
 	unchecked  int64 // the cost of the responses since the budget was last asked
 	// full is true from a refused response until the outbox has drained, and while Shed has paused the stream.
 	full, paused bool
@@ -73,7 +75,11 @@ func (h *Hub) Watch(call pb.Watch_WatchServer) error {
 		return rpctypes.ErrGRPCStopped
 	}
 	stop := context.AfterFunc(ctx, func() {
-		if err := endOf(ctx); !s.resumes || !errors.Is(err, rpctypes.ErrGRPCStopped) { // Run hands the stream over
+		switch err := endOf(ctx); {
+		case s.resumes && errors.Is(err, rpctypes.ErrGRPCStopped): // Run hands the stream over
+		case s.resumes && rpc.NeedsNewCredentials(err):
+			h.post(request{stream: s, kind: outdated, denied: err}) // a hub that has stopped has ended the stream
+		default:
 			s.out.end(err)
 		}
 	})
@@ -174,11 +180,12 @@ func (s *stream) read(h *Hub, in *pb.WatchRequest) (request, bool) {
 		if h.deps.Authorize != nil {
 			r.denied = h.deps.Authorize(s.rpc.Context(), create.Key, create.RangeEnd)
 		}
-		if r.denied == nil {
-			r.resume = s.resume(h, create)
-		}
 		// A refusal would cancel the watcher, which the client can still create on its next stream.
-		return r, !errors.Is(context.Cause(s.rpc.Context()), rpc.ErrKeyReplaced)
+		if reason := cmp.Or(context.Cause(s.rpc.Context()), r.denied); rpc.NeedsNewCredentials(reason) {
+			return request{stream: s, kind: outdated, denied: reason}, true
+		}
+		r.resume = s.resume(h, create, r.denied != nil)
+		return r, true
 	}
 	if cancel := in.GetCancelRequest(); cancel != nil {
 		return request{stream: s, kind: canceled, id: cancel.WatchId}, true

@@ -20,6 +20,7 @@ const (
 	reading                // belongs to a cohort
 	victim                 // waits for its stream's outbox to drain
 	early                  // starts at or before the revision of its created response, and waits for the change feed to reach it
+	doubted                // has an event that its client may not read; see access.go
 	compacted              // canceled by a compaction; keeps its ID until the client cancels it too
 	gone
 	stateCount
@@ -55,6 +56,9 @@ type watcher struct {
 	// retained is true while the watcher is behind because of a gap in the change feed, a hand-over or the check of its
 	// permission. Its client is not at fault, so a compaction cancels it only if the store has already purged its events.
 	retained bool
+
+	// permittedIn is the last period of access in which the client was found to have the permission.
+	permittedIn uint64
 
 	// fresh is true until the watcher is synced or a victim for the first time. A watcher that was handed over is not fresh.
 	fresh bool
@@ -114,6 +118,10 @@ const (
 // onCreate responds to a create request, and starts the watcher. A watcher without a start revision begins at the arrival
 // of its request, because clients such as jetcd write without waiting for the response. A compaction since then moves the start.
 func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume resumption, arrival int64) {
+	h.followRules()
+	if resume.noted { // the watcher has existed before, so it is judged at its next event
+		denied = nil
+	}
 	revision := max(h.current, h.deps.Floor())
 	if r.StartRevision == 0 {
 		revision = max(arrival, h.compact)
@@ -179,9 +187,6 @@ func wantOf(r *pb.WatchCreateRequest) want {
 func (h *Hub) create(s *stream, r *pb.WatchCreateRequest, denied error, revision int64) (*watcher, string) {
 	if r.StartRevision < 0 {
 		return nil, rpctypes.ErrCompacted.Error()
-	}
-	if denied == nil {
-		denied = h.recheck(s, r)
 	}
 	if denied != nil {
 		return nil, denied.Error()
@@ -272,7 +277,7 @@ func (h *Hub) enter(w *watcher, to state) {
 		}
 	case early:
 		h.early[w] = struct{}{}
-	case synced, victim:
+	case synced, victim, doubted:
 		w.fresh = false
 	}
 }
