@@ -26,7 +26,7 @@ func newAccess(c Config, namesUsers func() bool, next http.Handler) *access {
 }
 
 // ServeHTTP makes etcd's checks. Unlike etcd, it also keeps every web page that --cors does not list from the
-// routes that have keys or change something.
+// routes that have keys or change something, and from /debug, which has the command line.
 func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {
 		r.URL.Path = "/v3/" + rest
@@ -52,7 +52,7 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		allowOrigin(w, "*")
 	case origin != "" && listsOrigin(config.CORS, origin):
 		allowOrigin(w, origin)
-	case !isAPI && !strings.HasPrefix(r.URL.Path, "/debug/pprof/"):
+	case !isAPI && !strings.HasPrefix(r.URL.Path, "/debug/"):
 		// The other routes are for monitoring, whose programs may look like a browser.
 	case browser.CrossOrigin(r):
 		a.refusals.Origin(w, r, config.CORS)

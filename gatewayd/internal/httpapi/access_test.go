@@ -115,7 +115,7 @@ func TestDefaultsRefuseOtherSitesAndNoProgram(t *testing.T) {
 func TestOnlyRoutesWithKeysOrEffectsAreGuarded(t *testing.T) {
 	a := newAccess(Config{}, func() bool { return false }, http.NotFoundHandler())
 	for path, guarded := range map[string]bool{
-		"/": false, "/health": false, "/livez": false, "/readyz/caught_up": false, "/version": false, "/metrics": false, "/debug/vars": false,
+		"/": false, "/health": false, "/livez": false, "/readyz/caught_up": false, "/version": false, "/metrics": false, "/debug/vars": true,
 		"/v3/watch": true, "/v3beta/watch": true, "/%763/watch": true, "/debug/pprof/trace": true,
 	} {
 		for _, origin := range []string{"", "https://uptime.example"} {
