@@ -191,6 +191,8 @@ func TestStreamStaysIfItsClientCouldNotOpenAnother(t *testing.T) {
 		c := g.clientv3()
 		c.watch(key("denied"))
 		c.watch(key("k"))
+		g.put(put("denied", "permitted")) // this verdict must not outlast the withdrawal
+		c.events(1)
 		v.set(errDenied, "denied")
 		g.put(put("denied", "secret"))
 		g.ticks(regrantTicks)
