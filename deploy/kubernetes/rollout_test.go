@@ -171,7 +171,7 @@ func TestUpgradeKeepsTheQuorum(t *testing.T) {
 		"no quorum":          {installedRelease{pods: "NNN"}, newImage, ""},
 		"scaled to zero":     {installedRelease{pods: "MMM"}, newImage, ""},
 		"paused":             {installedRelease{pods: "NRR", paused: true}, newImage, ""},
-		"same member pods":   {installedRelease{pods: "NRR"}, "gateways: {replicas: 3}\nnetworkPolicy: {enabled: false}", ""},
+		"same member pods":   {installedRelease{pods: "NRR"}, "gateways: {replicas: 3}\nnetworkPolicy: {allClients: true}", ""},
 		"new argument":       {installedRelease{pods: "NRR"}, "extraArgs: [--log-level=debug]", "db-quartet-0"},
 		"0.9.0, all ready":   {installedRelease{pods: "RRR", noChecksum: true}, newImage, ""},
 		"0.9.0, one down":    {installedRelease{pods: "NRR", noChecksum: true}, newImage, "db-quartet-0"},
