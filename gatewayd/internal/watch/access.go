@@ -23,7 +23,7 @@ import (
 //
 // clientv3 limits how a watcher can end. It reports the status of a stream and the refusal of a new watcher, but hides the
 // reason for the cancellation of an established one. It can also deadlock if it resumes several watchers and all of them are
-// refused. So a resumed watcher with a note is never refused, but judged like an established one.
+// refused. So a resumed watcher with a note is judged like an established one, unless the note has it as denied.
 
 // regrantWithin is how long a doubted watcher waits for its permission. Tools that reconcile roles revoke a permission
 // before they grant its new form, and others write in between.
@@ -137,20 +137,23 @@ func (h *Hub) endDoubted(s *stream, reason error) {
 	var denied []*watcher
 	for w := range s.active() {
 		if w.state == doubted || (s.resumes && h.judge(w) != nil) {
+			w.denied = true
 			denied = append(denied, w)
 		}
 	}
+	remaining := s.load() > int64(len(denied))
+	if s.resumes && remaining && h.isUpToDate(s) && h.mayReopen(s) && !listener.Proxied(s.rpc.Context()) {
+		s.ending = errResume // the note makes the next stream refuse the denied watchers, with the reason
+		return
+	}
+	endsStream := s.resumes && !remaining
 	for _, w := range denied {
 		h.forget(w)
-	}
-	switch {
-	case s.resumes && s.load() == 0:
-		s.out.finish(reason)
-	case s.resumes && h.isUpToDate(s) && h.mayReopen(s) && !listener.Proxied(s.rpc.Context()):
-		s.ending = errResume // the denied watchers get no note, so the next stream refuses them with the reason
-	default:
-		for _, w := range denied {
+		if !endsStream {
 			h.answer(s, &pb.WatchResponse{Header: h.deps.Header(h.current), WatchId: w.id, Canceled: true, CancelReason: reason.Error()})
 		}
+	}
+	if endsStream {
+		s.out.finish(reason)
 	}
 }

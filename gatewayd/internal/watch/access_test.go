@@ -263,3 +263,31 @@ func TestCreateWithOutdatedCredentialsEndsTheStreamEvenWithoutNotes(t *testing.T
 		c.requireEnd(rpc.ErrLogInAgain)
 	})(t)
 }
+
+// The note of the first hand-over is still at the stores.
+func TestWatcherThatIsDeniedAfterANewLoginIsRefusedOnTheNextStream(t *testing.T) {
+	simulated(func(t *testing.T) {
+		g, v := newJudgingGateway(t)
+		resume := func() *client {
+			c := g.clientv3()
+			c.watch(keyFrom("denied", 3))
+			c.watch(keyFrom("k", 3))
+			return c
+		}
+		c := resume()
+		v.set(rpc.ErrLogInAgain, "denied")
+		g.put(put("denied", "secret"))
+		g.tick()
+		c.requireEnd(rpc.ErrLogInAgain)
+		v.set(errDenied, "denied")
+		c = resume()
+		g.ticks(regrantTicks + 1)
+		_, err := c.stream.Recv()
+		if status.Code(err) != codes.Unavailable {
+			t.Fatalf("the stream ends with %v", err)
+		}
+		c = g.clientv3()
+		c.create(keyFrom("denied", 3))
+		c.requireCanceled(-1, errDenied)
+	})(t)
+}

@@ -111,11 +111,11 @@ func (h *Hub) mayMove(s *stream) bool {
 	return s.load() > 0 && listener.Draining(s.rpc.Context()).Err() != nil && h.isUpToDate(s) && !h.mayRepeat(s) && h.mayReopen(s)
 }
 
-// isUpToDate reports whether all watchers of a stream are synced. The next events of any other watcher may be compacted
-// everywhere but in the ring.
+// isUpToDate reports whether all watchers of a stream that will continue are synced. The next events of any other watcher
+// may be compacted everywhere but in the ring.
 func (h *Hub) isUpToDate(s *stream) bool {
 	for w := range s.active() {
-		if w.state != synced {
+		if w.state != synced && !w.denied {
 			return false
 		}
 	}

@@ -54,14 +54,29 @@ func (h *Hub) through(w *watcher) int64 {
 	return w.next - 1
 }
 
+// deniedID returns the ID with which a note says that the watcher of another ID has been denied.
+func deniedID(id noteID) noteID {
+	sum := sha256.Sum256(id[:])
+	return noteID(sum[:noteIDBytes])
+}
+
 // noteOf describes the watchers of a stream. It omits a watcher that may get an event again, because the note would be false.
+// A denied watcher has both its IDs, so that this note replaces an earlier one of the same watcher.
 func (h *Hub) noteOf(s *stream) *storepb.WatchNote {
 	note := &storepb.WatchNote{}
+	add := func(id noteID, w *watcher) {
+		note.Ids = append(note.Ids, id[:]...)
+		note.Through = append(note.Through, h.through(w))
+	}
 	for w := range s.active() {
 		for _, start := range w.resumePoints(w.progress) {
-			if !w.repeatsFrom(start) {
-				id := noteIDOf(h.epoch, w.want, start)
-				note.Ids, note.Through = append(note.Ids, id[:]...), append(note.Through, h.through(w))
+			if w.repeatsFrom(start) {
+				continue
+			}
+			id := noteIDOf(h.epoch, w.want, start)
+			add(id, w)
+			if w.denied {
+				add(deniedID(id), w)
 			}
 		}
 	}
@@ -125,7 +140,7 @@ func (s *stream) resume(h *Hub, r *pb.WatchCreateRequest, denied bool) resumptio
 		through, found = s.note.through[id]
 		s.note.missed = !found
 	}
-	if !found {
+	if _, wasDenied := s.note.through[deniedID(id)]; !found || (denied && wasDenied) {
 		return resumption{}
 	}
 	return resumption{next: max(r.StartRevision, through+1), noted: true}

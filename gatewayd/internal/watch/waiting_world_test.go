@@ -175,7 +175,7 @@ func (n *notes) FindNote(ctx context.Context, id []byte) (*storepb.WatchNote, er
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, note := range n.left {
+	for _, note := range slices.Backward(n.left) { // a store returns the latest note
 		for noted := range slices.Chunk(note.Ids, len(id)) {
 			if slices.Equal(noted, id) {
 				return note, nil

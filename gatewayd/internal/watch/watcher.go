@@ -59,6 +59,8 @@ type watcher struct {
 
 	// permittedIn is the last period of access in which the client was found to have the permission.
 	permittedIn uint64
+	// denied is true once the watcher must end for lack of its permission.
+	denied bool
 
 	// fresh is true until the watcher is synced or a victim for the first time. A watcher that was handed over is not fresh.
 	fresh bool
