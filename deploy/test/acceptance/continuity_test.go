@@ -72,7 +72,7 @@ func (a *application) requireEvent(key string, events clientv3.WatchChan) {
 	}
 }
 
-// finish requires that the application has lost nothing.
+// finish requires that the application has lost nothing, and then deletes its keys.
 func (a *application) finish() {
 	a.t.Helper()
 	a.requireEvent("shop/hot", a.hot)
@@ -87,6 +87,7 @@ func (a *application) finish() {
 	if <-a.alive == nil {
 		a.t.Fatal("the lease has ended")
 	}
+	a.must(pb.NewKVClient(a.tg.conn).DeleteRange(a.ctx, &pb.DeleteRangeRequest{Key: shopKeys.Key, RangeEnd: shopKeys.RangeEnd}))
 }
 
 // compact compacts all revisions up to the present one.
@@ -129,7 +130,6 @@ func TestApplicationContinuesThroughChangesOfAuth(t *testing.T) {
 			awaitWatchers(t, tg, 4) // a new request may fail during a change
 			change()
 			a.finish()
-			u.must(pb.NewKVClient(tg.conn).DeleteRange(u.ctx, &pb.DeleteRangeRequest{Key: shopKeys.Key, RangeEnd: shopKeys.RangeEnd}))
 			client.Close()
 		}
 	}, harness.Compact, harness.Split, harness.Etcd37)
@@ -179,17 +179,15 @@ func TestRevokedCertificateReceivesNoEventAndItsSuccessorLosesNone(t *testing.T)
 		conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(credentials.NewTLS(stolen)), grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 		u.must(conn, err)
 		defer conn.Close()
+		client := u.clientWith(clientv3.Config{Endpoints: []string{address}, TLS: renewing})
+		a := u.startApplication(client)
 		raw := u.rawWatch(u.ctx, conn, "shop/hot")
 		web := u.watchByJSON(&http.Client{Transport: &http.Transport{TLSClientConfig: stolen}}, "https://"+address)
 		defer web.Close()
-		client := u.clientWith(clientv3.Config{Endpoints: []string{address}, TLS: renewing})
-		a := &application{users: u, hot: u.established(client, "shop/hot"), quiet: u.established(client, "shop/quiet")}
-		u.compact()
 
 		ca.issue(certs.Request{File: "shop", CommonName: "shop"})
 		u.must(nil, ca.Revoke(server.CRLFile, old.Leaf))
-		a.requireEvent("shop/hot", a.hot)
-		a.requireEvent("shop/quiet", a.quiet)
+		a.finish()
 		if got := outcome(second(raw.Recv())); !strings.Contains(got, "certificate was revoked") {
 			t.Errorf("gRPC with the revoked certificate gets %s", got)
 		}
@@ -197,7 +195,7 @@ func TestRevokedCertificateReceivesNoEventAndItsSuccessorLosesNone(t *testing.T)
 			t.Errorf("JSON with the revoked certificate gets %s", rest)
 		}
 
-		a = u.startApplication(client)
+		a = u.startApplication(u.clientWith(clientv3.Config{Endpoints: []string{address}, TLS: renewing}))
 		u.enable()
 		a.finish()
 	}, harness.Compact, harness.Split)

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
@@ -60,7 +61,7 @@ func TestWatchersEndWithTheirAccess(t *testing.T) {
 		u.enable()
 		u.write("a")
 		checks := []func(){
-			u.loseOnePermission(), u.loseOnePermissionOfClientv3(),
+			u.loseOnePermission(), u.loseOnePermissionOfClientv3(), u.loseTheLock(),
 			u.loseAllPermissions("deleted", func(name string) { u.must(u.auth.UserDelete(u.ctx, &pb.AuthUserDeleteRequest{Name: name})) }),
 			u.loseAllPermissions("no-role", func(name string) { u.must(u.auth.RoleDelete(u.ctx, &pb.AuthRoleDeleteRequest{Role: name})) }),
 			u.loseAllPermissions("revoked", func(name string) {
@@ -131,6 +132,29 @@ func (u *users) loseOnePermissionOfClientv3() (check func()) {
 		u.write("d")
 		if r := <-kept; len(r.Events) != 1 {
 			u.t.Errorf("the other watcher gets %+v", r)
+		}
+	}
+}
+
+// loseTheLock checks that a waiting Lock reports the loss of its permission.
+func (u *users) loseTheLock() (check func()) {
+	kv := pb.NewKVClient(u.tg.conn)
+	u.add("waiter", perm(authpb.Permission_READWRITE, "lock/", "lock0"))
+	u.write("lock/holder")
+	waiter := u.as("waiter")
+	result := make(chan error, 1)
+	go func() {
+		result <- second(v3lockpb.NewLockClient(u.tg.conn).Lock(waiter, &v3lockpb.LockRequest{Name: []byte("lock")}))
+	}()
+	eventually(u.ctx, u.t, "the lock has a waiter", func() bool {
+		keys, err := kv.Range(u.ctx, &pb.RangeRequest{Key: []byte("lock/"), RangeEnd: []byte("lock0")})
+		return err == nil && keys.Count == 2
+	})
+	u.must(u.auth.RoleDelete(u.ctx, &pb.AuthRoleDeleteRequest{Role: "waiter"}))
+	u.must(kv.DeleteRange(u.ctx, &pb.DeleteRangeRequest{Key: []byte("lock/holder")}))
+	return func() {
+		if got := outcome(<-result); got != noAccess {
+			u.t.Errorf("the waiting Lock gets %s", got)
 		}
 	}
 }

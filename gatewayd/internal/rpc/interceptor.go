@@ -35,7 +35,7 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	ctx, _, err = e.checkCall(ctx, info.FullMethod, kindUnary)
 	if err == nil {
 		err = e.checkLearner(ctx, info.FullMethod, req)
-	} else if (errors.Is(err, rpctypes.ErrGRPCTimeout) || errors.Is(err, ErrCertificateWithdrawn)) && Resumes(ctx) {
+	} else if errors.Is(err, rpctypes.ErrGRPCTimeout) && Resumes(ctx) {
 		err = WriteError(errNotProposed) // the handler has not run, so clientv3 may repeat even a write
 	}
 	if record.Lap(request.Auth); err == nil {
@@ -43,6 +43,8 @@ func (e *Edge) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	}
 	if err == nil {
 		recordResponse(record, resp)
+	} else if errors.Is(err, ErrCertificateWithdrawn) && Resumes(ctx) {
+		err = WriteError(errNotProposed) // the call has not begun, or was a wait for a lock, so clientv3 may repeat it
 	}
 	e.endRecord(record, err)
 	done.endUnary(req, err)
