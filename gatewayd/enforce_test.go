@@ -202,6 +202,10 @@ func TestOnlyAFlagOrAVariableAllowsAWeakerGuard(t *testing.T) {
 		{"host-whitelist: '*'", "--host-whitelist=a", "host-whitelist", false},
 		{"without-json: false", "--without-json", "without-json", false},
 		{"cors: [a, b]", "--cors=a", "cors", true},
+		{mutualKeys + "client-http-listen: http://localhost:2", mutual, "listen-client-http-urls", true},
+		{mutualKeys + "console-listen: http://localhost:2", mutual, "console-listen", true},
+		{mutualKeys + "console-listen: localhost:2\nclient-http-listen: localhost:3", mutual, "", true},
+		{"console-listen: 0.0.0.0:2\nclient-http-listen: 0.0.0.0:3", "", "", true},
 	} {
 		t.Run(c.want, func(t *testing.T) {
 			view, row := membersWith(t, c.member), registration(t, "m0", c.member)

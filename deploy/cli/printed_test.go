@@ -89,6 +89,17 @@ func TestFileCannotOpenThePortToEverySite(t *testing.T) {
 	}
 }
 
+// Release 0.9.0 has printed that key as its default.
+func TestFileCannotTurnOffTheTLSOfSeparateDaemons(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for line, refused := range map[string]bool{"up --split": true, "up --split --tls=false": false, "up": false} {
+		_, err := checkConfig(t, line, "up: {tls: false}")
+		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "start with --tls=false")) {
+			t.Errorf("%s: %v", line, err)
+		}
+	}
+}
+
 func TestIgnoredFlagDoesNotWidenTheOriginsOfEtcdsFile(t *testing.T) {
 	t.Chdir(t.TempDir())
 	printed, err := checkConfig(t, "member --cors=*", "cors: https://a.example")

@@ -161,6 +161,10 @@ func (c *upConfig) validate() error {
 	if err := socket.CheckAddress(c.console); err != nil && c.console != consoleAuto && !strings.Contains(c.console, "://") {
 		all = append(all, fmt.Errorf("--console-addr=%s: %w; use host:port", c.console, err))
 	}
+	if line := settings.FileLine(c.flags.Lookup("tls")); c.split && !c.tls && line != "" { // the default that 0.9.0 has printed
+		all = append(all, fmt.Errorf("%s: the key tls would let every local program read and write all data, which a file cannot allow; "+
+			"delete the key, or start with %s", line, settings.Advice("tls", "false")))
+	}
 	if c.dataDir == "" {
 		all = append(all, errors.New("--data-dir is empty: specify a directory"))
 	}

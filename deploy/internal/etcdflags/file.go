@@ -83,6 +83,9 @@ func (f *Flags) file(path string, c *Config) (problems []error) {
 	}
 	for _, row := range table {
 		set := f.fs.Lookup(row.name)
+		if keyOf(row.name) == row.name {
+			settings.AdviseFile(set, path)
+		}
 		opens := settings.OpensToEverySite(set) && !slices.ContainsFunc(entries, func(e settings.Entry) bool { return listsOrigins(e, set) })
 		if set.Changed && row.name != "config-file" && !opens {
 			c.WithoutEffect = append(c.WithoutEffect, describe(set)+" beside --config-file")

@@ -3,6 +3,8 @@ package supervision
 import (
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -87,4 +89,31 @@ func TestAdviceAboutWebPagesAdmitsThem(t *testing.T) {
 			try("", corsOption+" "+hostOption, admitted)
 		})
 	}
+}
+
+// As in etcd, the member ignores these flags and their variables beside a file.
+func TestAdviceAboutWebPagesNamesTheKeysOfAMembersFile(t *testing.T) {
+	dir := t.TempDir()
+	first := freePorts(t, 2)
+	client := ports.Loopback(first)
+	addresses := fmt.Sprintf("listen-client-urls: http://%s\nadvertise-client-urls: http://%[1]s\n"+
+		"listen-peer-urls: http://%s\ninitial-advertise-peer-urls: http://%[2]s\n", client, ports.Loopback(first+1))
+	try := func(keys, want string) string {
+		must(t, os.WriteFile(filepath.Join(dir, "member.yaml"), []byte(addresses+keys), 0o600))
+		s := start(t, dir, program, "member", "--config-file=member.yaml")
+		s.expect("READY=1")
+		api := "http://" + client + "/v3/auth/status"
+		got := fmt.Sprint(browse(t, http.MethodPost, api, client, "https://old.example"), browse(t, http.MethodPost, api, client, "https://new.example"),
+			browse(t, http.MethodPost, api, "db.example", "http://db.example"))
+		if got != want {
+			t.Errorf("with %q: got %s, want %s", keys, got, want)
+		}
+		stop(s)
+		return read(t, s.output)
+	}
+	var keys string
+	for _, advice := range regexp.MustCompile(`set (\S+: '\S+') in member.yaml`).FindAllStringSubmatch(try("cors: https://old.example", "200 403 421"), -1) {
+		keys += advice[1] + "\n"
+	}
+	try(keys, "200 200 200")
 }

@@ -18,7 +18,7 @@ func MemberGuards(registered map[string]string) map[string]string {
 	guards := make(map[string]string)
 	for _, g := range Guards {
 		value, known := registered[GuardPrefix+g.Flag]
-		if g.Override == "" || !known || value == Unguarded {
+		if g.Override == "" || g.optional || !known || value == Unguarded {
 			continue
 		}
 		if g.Flag != originsGuard {
@@ -80,7 +80,8 @@ func (e Enforcer) WhileRunning(view cluster.View) error {
 func (e Enforcer) enforced() []Guard {
 	verifies := e.Self.Settings[GuardPrefix+certificateGuard] != Unguarded
 	return slices.DeleteFunc(slices.Clone(Guards), func(g Guard) bool {
-		return g.Override == "" || slices.Contains(e.Chosen, g.Flag) || (g.needsCertificates && !verifies)
+		flag, _, _ := strings.Cut(g.Override, "=")
+		return flag == "" || slices.Contains(e.Chosen, g.Flag) || (g.needsCertificates && !verifies) || (g.optional && e.Filed[flag] == nil)
 	})
 }
 

@@ -26,6 +26,9 @@ type Guard struct {
 	weaker func(own, theirs string, other map[string]string) bool
 	// needsCertificates marks a guard that has an effect only together with certificateGuard.
 	needsCertificates bool
+	// optional marks a port that exists only if the operator sets its flag. A member need not publish such a guard, which is
+	// enforced only against a file.
+	optional bool
 }
 
 // Guards lists all guards. Other releases read their flags and values, which therefore must not change.
@@ -57,7 +60,7 @@ var Guards = []Guard{
 		weaker: func(own, theirs string, _ map[string]string) bool { return own == Unguarded || exceeds(theirs, own) },
 	},
 	{
-		Flag: "console-listen", Consequence: "serves the console without TLS",
+		Flag: "console-listen", Consequence: "serves the console without TLS", Override: "console-listen=http://HOST:PORT", optional: true,
 		value: func(p Port) string { return p.exposure(p.PlainConsole) }, weaker: exceedsMainPort,
 	},
 	{
@@ -77,7 +80,7 @@ var Guards = []Guard{
 		},
 	},
 	{
-		Flag: "listen-client-http-urls", Consequence: "serves HTTP without TLS",
+		Flag: "listen-client-http-urls", Consequence: "serves HTTP without TLS", Override: "client-http-listen=http://HOST:PORT", optional: true,
 		value: func(p Port) string { return p.exposure(p.PlainHTTP) }, weaker: exceedsMainPort,
 	},
 	{
