@@ -78,10 +78,12 @@ func (g *Guard) Recheck(ctx context.Context, key, end []byte) error {
 	in := streamOf(ctx)
 	held := in.held.Load()
 	switch {
-	case held != nil && g.isWithdrawn(s, held):
-		return rpc.ErrLogInAgain
 	case held != nil:
-		return s.Read(auth.Caller{User: held.caller.User, Revision: auth.AnyRevision}, key, end)
+		err = s.Read(auth.Caller{User: held.caller.User, Revision: auth.AnyRevision}, key, end)
+		if err == nil && g.isWithdrawn(s, held) { // a login cannot help a user who lacks the permission
+			return rpc.ErrLogInAgain
+		}
+		return err
 	case hasToken(ctx) && in.outrun:
 		return rpc.ErrLogInAgain
 	case hasToken(ctx):
@@ -94,13 +96,10 @@ func (g *Guard) Recheck(ctx context.Context, key, end []byte) error {
 	return err
 }
 
-// isWithdrawn reports whether a token no longer proves who its holder is. It is false for a deleted user, who has no
-// permission, and may be added again.
+// isWithdrawn reports whether a token no longer proves who its holder is. The token's user must exist.
 func (g *Guard) isWithdrawn(s *auth.State, held *heldToken) bool {
 	u := s.User(held.caller.User)
 	switch {
-	case u == nil:
-		return false
 	case held.caller.Revision == auth.AnyRevision: // a simple token
 		return u.Generation != held.generation
 	case g.JWT.Withdrawn != nil && g.JWT.Withdrawn():

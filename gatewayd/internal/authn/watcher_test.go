@@ -75,6 +75,7 @@ func TestOpenStreamFollowsEachWithdrawal(t *testing.T) {
 		{[]string{newPassword}, rpc.ErrLogInAgain, nil},
 		{[]string{revokeShop}, errDenied, errDenied},
 		{[]string{deleteBob}, errDenied, errDenied},
+		{[]string{newPassword, revokeShop}, errDenied, errDenied},
 		{[]string{deleteBob, addBob}, rpc.ErrLogInAgain, nil},
 		{[]string{disableAuth, enableAuth}, rpc.ErrLogInAgain, nil},
 	} {

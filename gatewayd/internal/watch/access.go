@@ -23,7 +23,7 @@ import (
 //
 // clientv3 limits how a watcher can end. It reports the status of a stream and the refusal of a new watcher, but hides the
 // reason for the cancellation of an established one. It can also deadlock if it resumes several watchers and all of them are
-// refused. So a resumed watcher with a note is judged like an established one, unless the note has it as denied.
+// refused. So the watchers of a note are judged like established ones, unless the note has them as denied.
 
 // regrantWithin is how long a doubted watcher waits for its permission. Tools that reconcile roles revoke a permission
 // before they grant its new form, and others write in between.
@@ -113,17 +113,17 @@ func (h *Hub) resolve(s *stream, overdue bool) bool {
 		if w.state != doubted {
 			continue
 		}
-		err := h.judge(w)
-		if err == nil {
+		switch err := h.judge(w); {
+		case err == nil:
 			h.enter(w, unsynced)
-		} else {
+		case rpc.NeedsNewCredentials(err):
+			s.ending = err
+		default:
 			reason = err
 		}
 	}
 	switch {
-	case reason == nil:
-	case rpc.NeedsNewCredentials(reason):
-		s.ending = reason
+	case reason == nil, s.ending != nil:
 	case !overdue || (s.resumes && !h.settled(s)): // clientv3 may still resume a watcher that has its permission
 		return false
 	default:
@@ -136,7 +136,8 @@ func (h *Hub) resolve(s *stream, overdue bool) bool {
 func (h *Hub) endDoubted(s *stream, reason error) {
 	var denied []*watcher
 	for w := range s.active() {
-		if w.state == doubted || (s.resumes && h.judge(w) != nil) {
+		err := h.judge(w)
+		if w.state == doubted || (s.resumes && err != nil && !rpc.NeedsNewCredentials(err)) {
 			w.denied = true
 			denied = append(denied, w)
 		}

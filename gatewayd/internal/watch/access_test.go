@@ -291,3 +291,37 @@ func TestWatcherThatIsDeniedAfterANewLoginIsRefusedOnTheNextStream(t *testing.T)
 		c.requireCanceled(-1, errDenied)
 	})(t)
 }
+
+func TestOnlyWatcherOfANoteIsRefusedAtOnce(t *testing.T) {
+	simulated(func(t *testing.T) {
+		g, v := newJudgingGateway(t)
+		c := g.clientv3()
+		c.watch(keyFrom("k", 3))
+		v.set(rpc.ErrLogInAgain, "k")
+		g.put(put("k", "secret"))
+		g.tick()
+		c.requireEnd(rpc.ErrLogInAgain)
+		v.set(errDenied, "k")
+		c = g.clientv3()
+		c.create(keyFrom("k", 3))
+		c.requireEnd(errDenied)
+	})(t)
+}
+
+// The quiet watcher has its permission, and only needs a new login.
+func TestDeniedWatcherEndsNoneThatALoginCanSave(t *testing.T) {
+	simulated(func(t *testing.T) {
+		g, v := newJudgingGateway(t)
+		c := g.clientv3()
+		c.watch(key("denied"))
+		c.watch(key("quiet"))
+		v.set(errDenied, "denied")
+		v.set(rpc.ErrLogInAgain, "quiet")
+		g.put(put("denied", "secret"))
+		g.ticks(regrantTicks)
+		_, err := c.stream.Recv()
+		if status.Code(err) != codes.Unavailable {
+			t.Fatalf("the stream ends with %v", err)
+		}
+	})(t)
+}

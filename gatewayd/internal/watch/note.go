@@ -113,6 +113,8 @@ type resumption struct {
 	next int64
 	// noted is true if next comes from a note.
 	noted bool
+	// alone is true if that note has no other watcher.
+	alone bool
 }
 
 // resume searches for a note if a request is denied, or if its start revision is compacted or would need a read of the
@@ -143,5 +145,5 @@ func (s *stream) resume(h *Hub, r *pb.WatchCreateRequest, denied bool) resumptio
 	if _, wasDenied := s.note.through[deniedID(id)]; !found || (denied && wasDenied) {
 		return resumption{}
 	}
-	return resumption{next: max(r.StartRevision, through+1), noted: true}
+	return resumption{next: max(r.StartRevision, through+1), noted: true, alone: len(s.note.through) == 1}
 }

@@ -121,7 +121,11 @@ const (
 // of its request, because clients such as jetcd write without waiting for the response. A compaction since then moves the start.
 func (h *Hub) onCreate(s *stream, r *pb.WatchCreateRequest, denied error, resume resumption, arrival int64) {
 	h.followRules()
-	if resume.noted { // the watcher has existed before, so it is judged at its next event
+	if denied != nil && resume.alone && s.load() == 0 { // clientv3 reports a status better than a refusal
+		s.out.finish(denied)
+		return
+	}
+	if resume.noted { // a refusal could deadlock clientv3, so the watcher is judged at its next event
 		denied = nil
 	}
 	revision := max(h.current, h.deps.Floor())
