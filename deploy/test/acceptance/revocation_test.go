@@ -61,7 +61,7 @@ func TestWatchersEndWithTheirAccess(t *testing.T) {
 		u.enable()
 		u.write("a")
 		checks := []func(){
-			u.loseOnePermission(), u.loseOnePermissionOfClientv3(), u.loseTheLock(),
+			u.loseOnePermission(), u.loseTheLock(),
 			u.loseAllPermissions("deleted", func(name string) { u.must(u.auth.UserDelete(u.ctx, &pb.AuthUserDeleteRequest{Name: name})) }),
 			u.loseAllPermissions("no-role", func(name string) { u.must(u.auth.RoleDelete(u.ctx, &pb.AuthRoleDeleteRequest{Role: name})) }),
 			u.loseAllPermissions("revoked", func(name string) {
@@ -69,6 +69,7 @@ func TestWatchersEndWithTheirAccess(t *testing.T) {
 			}),
 		}
 		u.loseThePassword()
+		checks = append(checks, u.loseOnePermissionOfClientv3()) // a stream does not move while users or roles are changing
 		for _, check := range checks { // each watcher waits for its permission to return, so these waits overlap
 			check()
 		}

@@ -85,7 +85,8 @@ func (h *Hub) noteDoubt(s *stream) {
 	}
 }
 
-// resolveDoubts decides on the streams that wait. Those that are handed over share one request to the stores.
+// resolveDoubts decides on the streams that wait. Those that are handed over share one request to the stores. No watcher ends
+// while batches wait for newer rules, which may permit it.
 func (h *Hub) resolveDoubts(now dueTime) {
 	if len(h.access.doubts) == 0 {
 		return
@@ -93,7 +94,7 @@ func (h *Hub) resolveDoubts(now dueTime) {
 	h.followRules()
 	var ending []*stream
 	for s, since := range h.access.doubts {
-		if s.ending == nil && !h.resolve(s, now-since >= regrantWithin) {
+		if s.ending == nil && !h.resolve(s, now-since >= regrantWithin && len(h.held) == 0) {
 			continue
 		}
 		delete(h.access.doubts, s)

@@ -325,3 +325,20 @@ func TestDeniedWatcherEndsNoneThatALoginCanSave(t *testing.T) {
 		}
 	})(t)
 }
+
+func TestWatcherDoesNotEndWhileNewerRulesAreLoading(t *testing.T) {
+	simulated(func(t *testing.T) {
+		g, v := newJudgingGateway(t)
+		c := g.client()
+		c.watch(key("k"))
+		v.set(errDenied, "k")
+		g.put(put("k", "v"))
+		b := g.store.batch()
+		b.AuthRevision = 1
+		must(g.hub.Accept(g.ctx, b))
+		g.ticks(2 * regrantTicks)
+		v.set(nil, "k")
+		g.tick()
+		c.requireEvents(t, 3)
+	})(t)
+}
