@@ -70,7 +70,9 @@ func TestWatchersEndWithTheirAccess(t *testing.T) {
 		}
 		u.loseThePassword()
 		checks = append(checks, u.loseOnePermissionOfClientv3()) // a stream does not move while users or roles are changing
-		for _, check := range checks {                           // each watcher waits for its permission to return, so these waits overlap
+
+		// Each watcher waits for its permission to return, so these waits overlap.
+		for _, check := range checks {
 			check()
 		}
 		for _, events := range anonymous {

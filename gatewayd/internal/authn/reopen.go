@@ -50,7 +50,7 @@ func (g *Guard) loginOf(ctx context.Context, s *auth.State, token, user string) 
 }
 
 // MayReopen reports whether the client of a stream could authenticate for another one. It uses the copy of users and roles,
-// and does not block. It does not check permissions, because the next gateway accepts each watcher that has a note.
+// and does not block. It does not check permissions, because the hub judges each watcher at its events.
 func (g *Guard) MayReopen(ctx context.Context) bool {
 	s := g.state.Load()
 	if s == nil || s.Version < g.announced.Load() {

@@ -23,7 +23,8 @@ import (
 //
 // clientv3 limits how a watcher can end. It reports the status of a stream and the refusal of a new watcher, but hides the
 // reason for the cancellation of an established one. It can also deadlock if it resumes several watchers and all of them are
-// refused. So the watchers of a note are judged like established ones, unless the note has them as denied.
+// refused. So a resumed watcher that has a note (note.go) is accepted, and judged at its next event. It is refused at once
+// only if it is the note's only watcher, or if the note marks it as denied.
 
 // regrantWithin is how long a doubted watcher waits for its permission. Tools that reconcile roles revoke a permission
 // before they grant its new form, and others write in between.
