@@ -1,13 +1,19 @@
 package budget
 
 import (
+	"cmp"
+	"os"
+	"path/filepath"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
-	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/prometheus/procfs"
+
+	"github.com/quartet-kv/quartet/services/lib/cgroup"
 )
 
 // unmeasuredShare is the part of the limit that a task may take before the first measurement.
@@ -63,24 +69,49 @@ func (a *Allowance) room(wanted int64) int64 {
 func measureRoom(limit int64) int64 {
 	container, err := memlimit.FromCgroup()
 	if err == nil {
-		return int64(container/16*15) - containerMemory()
+		self, _ := procfs.Self() // memlimit has just read these files
+		mounts, _ := self.MountInfo()
+		if dirs := cgroup.Dirs(mounts, self, "memory"); len(dirs) > 0 {
+			return cgroupRoom(int64(container), dirs)
+		}
 	}
 	values := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(values)
 	return limit/4*5 - int64(values[0].Value.Uint64()-values[1].Value.Uint64())
 }
 
-// containerMemory returns the anonymous memory of all processes in this cgroup. It omits those that it cannot inspect.
-func containerMemory() (bytes int64) {
-	self, _ := procfs.Self()
-	own, _ := self.Cgroups()
-	all, _ := procfs.AllProcs()
-	for _, p := range all {
-		groups, _ := p.Cgroups()
-		if slices.EqualFunc(groups, own, func(a, b procfs.Cgroup) bool { return a.Path == b.Path }) {
-			status, _ := p.NewStatus()
-			bytes += int64(status.RssAnon)
+// cgroupRoom returns the least memory that any of the cgroups has left below 15/16 of its limit. container is the smallest
+// of these limits. The page cache and the kernel's caches count as free, and the files of a tmpfs as used.
+// Version 1 does not say which kernel memory is a cache, but most of it is.
+func cgroupRoom(container int64, dirs []string) int64 {
+	room := container / 16 * 15
+	for _, dir := range dirs {
+		n := readNumbers(dir, "memory.stat", "memory.max", "memory.current", "memory.usage_in_bytes", "memory.kmem.usage_in_bytes")
+		limit := n["memory.max"]
+		used := n["memory.current"] - n["active_file"] - n["inactive_file"] - n["slab_reclaimable"]
+		if usage, v1 := n["memory.usage_in_bytes"]; v1 {
+			limit = cmp.Or(n["hierarchical_memory_limit"], container) // it includes the ancestors that a namespace hides
+			used = usage - n["total_active_file"] - n["total_inactive_file"] - n["memory.kmem.usage_in_bytes"]
+		}
+		if limit > 0 {
+			room = min(room, limit/16*15-used)
 		}
 	}
-	return bytes
+	return room
+}
+
+// readNumbers returns the numbers in the files of a cgroup, by the name on their line, or else by the name of their file.
+func readNumbers(dir string, files ...string) map[string]int64 {
+	numbers := map[string]int64{}
+	for _, file := range files {
+		text, _ := os.ReadFile(filepath.Join(dir, file)) // each version lacks the files of the other
+		for line := range strings.Lines(string(text)) {
+			name, number, named := strings.Cut(line, " ")
+			if !named {
+				name, number = file, line
+			}
+			numbers[name], _ = strconv.ParseInt(strings.TrimSpace(number), 10, 64) // "max" becomes 0
+		}
+	}
+	return numbers
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/quartet-kv/quartet/services/lib/cgroup"
 )
 
 // system reads the figures of the operating system. A file that is missing or unreadable sets no limit.
@@ -64,34 +66,10 @@ func (s system) processLimit(proc procfs.FS) float64 {
 	if len(status.CpusAllowedList) > 0 {
 		limit = float64(len(status.CpusAllowedList))
 	}
-	groups, _ := self.Cgroups()
-	for _, group := range groups {
-		for _, mount := range s.mounts {
-			_, hasCPU := mount.SuperOptions["cpu"]
-			v1 := hasCPU && slices.Contains(group.Controllers, "cpu")
-			v2 := mount.FSType == "cgroup2" && group.HierarchyID == 0
-			if v1 || v2 {
-				limit = min(limit, s.smallestQuota(mount, group.Path))
-			}
-		}
+	for _, dir := range cgroup.Dirs(s.mounts, self, "cpu") {
+		limit = min(limit, quota(filepath.Join(s.root, dir)))
 	}
 	return limit
-}
-
-// smallestQuota returns the smallest quota of a cgroup and of its ancestors within a mount, or +Inf.
-func (s system) smallestQuota(mount *procfs.MountInfo, cgroup string) float64 {
-	smallest := math.Inf(1)
-	dir, err := filepath.Rel(mount.Root, cgroup)
-	if err != nil || !filepath.IsLocal(dir) {
-		return smallest
-	}
-	for {
-		smallest = min(smallest, quota(filepath.Join(s.root, mount.MountPoint, dir)))
-		if dir == "." {
-			return smallest
-		}
-		dir = filepath.Dir(dir)
-	}
 }
 
 // quota returns the quota of one cgroup in cores, or +Inf. Version 2 has the quota and its period in one file, and version 1
