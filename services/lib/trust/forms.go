@@ -9,16 +9,22 @@ import (
 	"fmt"
 	"os"
 	"strings"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // derTags are the tags of an integer and of an object identifier. Every DER file has one, and no text has.
 const derTags = "\x02\x06"
 
-// toASCII removes byte order marks and the zero bytes of UTF-16, also in the middle of concatenated files.
-var toASCII = strings.NewReplacer("\ufeff", "", "\xff\xfe", "", "\xfe\xff", "", "\x00", "", "\r", "\n")
+// misreadDashes are what the dashes of a PEM block become in a file that begins in another encoding.
+const misreadDashes = "\x00\u2d00\u2d2d"
 
-// decode returns the intact DER values of a PEM or DER file. The error explains why the file, or a part of it, is
-// unusable. It never quotes the content.
+// toLines removes the byte order marks of concatenated files, and makes "\n" the only line break.
+var toLines = strings.NewReplacer("\ufeff", "", "\r", "\n")
+
+// decode returns the intact DER values of a PEM or DER file. PEM may be UTF-8, or UTF-16 with a byte order mark. The error
+// explains why the file, or a part of it, is unusable. It never quotes the content.
 func decode(content []byte) (values [][]byte, err error) {
 	for {
 		var value asn1.RawValue
@@ -29,9 +35,10 @@ func decode(content []byte) (values [][]byte, err error) {
 		values = append(values, value.FullBytes)
 		content = rest
 	}
+	decoded, _, _ := transform.String(unicode.BOMOverride(transform.Nop), string(content)) // invalid input is no error
 	var text []byte
-	for line := range strings.Lines(strings.ReplaceAll(toASCII.Replace(string(content)), "----------BEGIN", "-----\n-----BEGIN")) {
-		line = strings.TrimSpace(line)
+	for line := range strings.Lines(strings.ReplaceAll(toLines.Replace(decoded), "----------BEGIN", "-----\n-----BEGIN")) {
+		line = strings.TrimSpace(strings.TrimRight(line, "\x00")) // a file may end like a C string
 		if line != "" && line[0] != '#' {
 			text = fmt.Appendln(text, line)
 		}
@@ -43,8 +50,10 @@ func decode(content []byte) (values [][]byte, err error) {
 		err = errors.New("the key is encrypted; decrypt it with `openssl pkey`")
 	case len(values) < want && bytes.Contains(text, []byte("TRUSTED CERTIFICATE")):
 		err = errors.New("a certificate has trust settings that only OpenSSL enforces; remove them with `openssl x509`")
-	case len(values) < want || bytes.ContainsAny(text, derTags):
+	case len(values) < want || bytes.ContainsAny(content, derTags):
 		err = errors.New("the file has a truncated or malformed block")
+	case bytes.ContainsAny(text, misreadDashes):
+		err = errors.New("the file mixes encodings, or is UTF-16 without a byte order mark; save it as plain PEM")
 	case len(values) == 0:
 		err = errors.New("the file is empty, or is neither PEM nor DER")
 	}

@@ -110,7 +110,13 @@ func forms(text, a, b string) []form {
 		{"bundle", a + b, ""},
 		{"bundle with BOMs", "\ufeff" + a + "\ufeff" + b, ""},
 		{"bundle without a newline", strings.TrimSpace(a) + "\ufeff" + b, ""},
-		{"bundle of two encodings", a + toUTF16(unicode.LittleEndian, b), ""},
+		{"bundle of UTF-16", toUTF16(unicode.LittleEndian, a) + toUTF16(unicode.LittleEndian, b), ""},
+		{"bundle of UTF-8 and UTF-16", a + toUTF16(unicode.LittleEndian, b), "mixes encodings"},
+		{"bundle of UTF-16 and UTF-8", toUTF16(unicode.LittleEndian, a) + b, "mixes encodings"},
+		{"bundle of both byte orders", toUTF16(unicode.LittleEndian, a) + toUTF16(unicode.BigEndian, b), "mixes encodings"},
+		{"bundle of UTF-16 and DER", toUTF16(unicode.LittleEndian, a) + toDER(b), "malformed"},
+		{"UTF-16 without a BOM", toUTF16(unicode.LittleEndian, text)[2:], "without a byte order mark"},
+		{"C string", text + "\x00", ""},
 		{"bundle of DER", toDER(a) + toDER(b), ""},
 		{"bundle of DER and PEM", toDER(a) + b, ""},
 		{"bundle of PEM and DER", a + toDER(b), "malformed"},
@@ -159,7 +165,7 @@ func TestEveryFormIsReadOrNamed(t *testing.T) {
 		{"good.key", &info.KeyFile, p.read("good.key"), p.read("good.key"), p.read("good.crt")},
 	} {
 		for _, f := range forms(p.read(file.name), file.a, file.b) {
-			plain := slices.Contains([]string{"PEM", "CRLF", "with text", "bundle"}, f.name)
+			plain := slices.Contains([]string{"PEM", "CRLF", "with text", "bundle", "C string"}, f.name)
 			if f.cause == "" && !plain && strings.HasPrefix(file.name, "good") { // etcd's library reads certificates and keys
 				f.cause = "save it as plain PEM"
 			}
