@@ -43,6 +43,9 @@ func TestReadKeepsTheTypedText(t *testing.T) {
 		`{"header":{"cluster_id":14841639068965178418},"kvs":[{"key":"YQ==","value":"/w=="},{"key":"Yg=="},` +
 			`{"key":"Yw==","lease":7587869470816745995}],"count":3}`: {"a": "\xff", "b": ""},
 		`{"kvs":[{"key":"YQ==","value":"YQ=="}],"header":{"cluster_id":1}}`: {"a": "a"},
+		`{"header":{"revision":7},"kvs":[{"key":"YQ==","value":"YQ=="}]}`:   {"a": "a"},
+		`{"header":{},"kvs":[{"key":"YQ==","value":"YQ=="}]}`:               {"a": "a"},
+		`{"header":{"revision":7}}`:                                         {},
 		`{"header":{"cluster_id":1}}`:                                       {},
 		"":                                                                  {},
 		"{}":                                                                {},
@@ -109,6 +112,8 @@ func TestReadRefuses(t *testing.T) {
 		`{"\udc80": "secret"}`:                          `has an escape sequence`,
 		`{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","version":1}],"count":1}`:  `without --keys-only`,
 		`{"header":{"cluster_id":1},"prev_kvs":[{"key":"YQ==","value":"YQ=="}]}`:    `unknown field "prev_kvs"`,
+		`{"header":{"revision":7},"prev_kvs":[{"key":"YQ==","value":"YQ=="}]}`:      `unknown field "prev_kvs"`,
+		`{"header":{"title":"secret"}}`:                                             `nested map`,
 		`{"a":"secret","header":{"cluster_id":1}}`:                                  `unknown field "a"`,
 		`{"header":{"cluster_id":1},"kvs":[{"key":"YQ==","value":"YQ==","ttl":5}]}`: `unknown field "ttl"`,
 		"a:\n  #secret\nb: 1":               `line 1: the key "a" has an indented line`,
