@@ -17,14 +17,8 @@ const (
 	defaultPort     = "2379"
 )
 
-// readingCommands connect to a cluster and leave its keys, users and members as they are.
-var readingCommands = []string{
-	"status", "doctor", "top", "usage", "member list", "member ok-to-stop", "member restart-order",
-	"keys export", "keys diff", "snapshot save", "backup run",
-}
-
-// checkDefaultEndpoint stops a command that would change the cluster at the default address, while etcdctl in the same
-// shell reaches another one. A command that only reads goes on, and says which cluster it reads.
+// checkDefaultEndpoint stops a command that would use the default address, while etcdctl in the same shell reaches
+// another one. A command that only shows the cluster goes on, and says which address it reads.
 func checkDefaultEndpoint(cmd *cobra.Command, args []string) error {
 	etcdctl := os.Getenv("ETCDCTL_ENDPOINTS")
 	if etcdctl == "" || !usesDefaultEndpoint(cmd, args) || slices.ContainsFunc(strings.Split(etcdctl, ","), isDefaultEndpoint) {
@@ -32,12 +26,18 @@ func checkDefaultEndpoint(cmd *cobra.Command, args []string) error {
 	}
 	problem := "ETCDCTL_ENDPOINTS names another address than " + defaultEndpoint + ", and only etcdctl reads that variable; " +
 		"choose the cluster with --endpoints or QUARTET_ENDPOINTS"
-	dryRun, _ := cmd.Flags().GetBool("dry-run") // false if the command has no such flag
-	if dryRun || slices.Contains(readingCommands, strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")) {
+	if onlyShows(cmd) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "reading from %s: %s\n", defaultEndpoint, problem)
 		return nil
 	}
 	return errors.New("nothing was changed: " + problem)
+}
+
+// onlyShows reports whether cmd neither changes the cluster, nor saves a copy of it, nor decides a script's next step.
+func onlyShows(cmd *cobra.Command) bool {
+	dryRun, _ := cmd.Flags().GetBool("dry-run") // false if the command has no such flag
+	views := []string{"quartet status", "quartet top", "quartet usage", "quartet member list"}
+	return dryRun || slices.Contains(views, cmd.CommandPath()) && !cmd.Flags().Changed("wait")
 }
 
 // usesDefaultEndpoint reports whether cmd has the --endpoints of clientFlags, and nothing gives it a value.

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"io"
 	"strings"
 	"testing"
 
@@ -23,18 +24,22 @@ func runUpToItsWork(t *testing.T, line string) (messages string, err error) {
 	cmd.RunE = func(*cobra.Command, []string) error { return errCommandRan }
 	var stderr strings.Builder
 	root.SetErr(&stderr)
+	root.SetOut(io.Discard)
 	root.SetArgs(args)
+	noteRepeatedFlags(root, args)
 	err = root.ExecuteContext(t.Context())
 	return stderr.String(), err
 }
 
-func TestChangeOfTheDefaultAddressStopsIfEtcdctlUsesAnother(t *testing.T) {
+func TestChangeCheckOrCopyOfTheDefaultAddressStopsIfEtcdctlUsesAnother(t *testing.T) {
 	t.Setenv("QUARTET_ENDPOINTS", "")
 	for _, etcdctl := range []string{"db1:2379", "http://127.0.0.1:23790", "127.0.0.2:2379,https://root:hush@db1:2379", "unix:socket"} {
 		t.Setenv("ETCDCTL_ENDPOINTS", etcdctl)
 		for _, line := range []string{
 			"keys import file", "keys import file --prune /a/ --dry-run=false", "replace-token-key", "member retain m1",
 			"member add m4 --peer-urls=http://db4:2380", "member remove m1", "member promote m1", "member replace m1",
+			"keys diff file", "doctor", "status --wait=0", "member ok-to-stop m1", "member restart-order",
+			"keys export /a/", "snapshot save file", "backup run --to=dir",
 		} {
 			_, err := runUpToItsWork(t, line)
 			if err == nil || !strings.Contains(err.Error(), "nothing was changed: ETCDCTL_ENDPOINTS") || strings.Contains(err.Error(), "hush") {
@@ -47,10 +52,7 @@ func TestChangeOfTheDefaultAddressStopsIfEtcdctlUsesAnother(t *testing.T) {
 func TestReadOfTheDefaultAddressNamesTheIgnoredVariable(t *testing.T) {
 	t.Setenv("QUARTET_ENDPOINTS", "")
 	t.Setenv("ETCDCTL_ENDPOINTS", "db1:2379")
-	for _, line := range []string{
-		"status", "doctor", "top", "usage", "member list", "member ok-to-stop m1", "member restart-order",
-		"keys export /a/", "keys diff file", "keys import file --dry-run", "snapshot save file", "backup run --to=dir",
-	} {
+	for _, line := range []string{"status", "status --watch", "top", "usage", "member list", "keys import file --dry-run"} {
 		messages, err := runUpToItsWork(t, line)
 		if !errors.Is(err, errCommandRan) || !strings.Contains(messages, "reading from 127.0.0.1:2379: ETCDCTL_ENDPOINTS") {
 			t.Errorf("%s: got the error %v and the messages %q", line, err, messages)

@@ -36,6 +36,7 @@ func addCommands(root *cobra.Command) {
 	})
 	root.AddCommand(certsCommand(), replaceTokenKeyCommand(), checkEnv, composeAskCommand(), composeMemberCommand(), composeSetAsideCommand(), manCommand(), versionCommand())
 	acceptSpellings(root)
+	refuseRepeatedFlags(root)
 }
 
 // acceptSpellings applies settings.AcceptSpellings to cmd and all commands below it.

@@ -14,6 +14,24 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
+// refuseRepeatedFlags makes the commands of root fail if a flag has lost a value to a later one. Servers are exempt,
+// because charts and wrappers override their flags by appending others. So are the hidden commands of Quartet's scripts.
+func refuseRepeatedFlags(root *cobra.Command) {
+	next := root.PersistentPreRunE
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) (err error) {
+		server := cmd.Flag("config-file") != nil || slices.Contains([]string{"quartet balancer", "quartet backup run"}, cmd.CommandPath())
+		cmd.Flags().Visit(func(f *pflag.Flag) {
+			if settings.Repeated.Of(f) && !server && !cmd.Hidden {
+				err = fmt.Errorf("--%s is given more than once with different values, but takes only one; remove the others", f.Name)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		return next(cmd, args)
+	}
+}
+
 // warnOfIgnoredInput names the flags and variables that have no effect on cmd. A command with a configuration file does
 // that itself, after it has read the file. Hidden commands serve only Quartet's own scripts.
 func warnOfIgnoredInput(cmd *cobra.Command) {

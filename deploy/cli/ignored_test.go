@@ -6,6 +6,10 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
 // warningLine matches the warnings of a tool, of --print-config, and of both log formats.
@@ -57,7 +61,7 @@ func TestIgnoredInputIsNamed(t *testing.T) {
 		{args: "backup run", env: kubernetes + " QUARTET_USER=root:hunter2 QUARTET_IMAGE=a QUARTET_MEMBER_ENGINE=pebble"},
 		{args: "backup run", env: "QUARTET_BACKUP_ENCRYPT_TO=age1", want: "use --encrypt-to"},
 		{args: "keys import absent", env: "QUARTET_ENDPOINT=127.0.0.1:1", want: "use --endpoints"},
-		{args: "keys import absent --prune=/a --prune=/b", want: "--prune is given more than once"},
+		{args: "backup run --temp-dir=a --temp-dir=b", want: "--temp-dir is given more than once"},
 		{args: "balancer --endpoints= --log-format=json --insecure-discovery", want: `"msg":"--insecure-discovery is ignored`},
 	} {
 		t.Run(test.args+test.env, func(t *testing.T) {
@@ -90,6 +94,38 @@ func TestIgnoredInputIsNamed(t *testing.T) {
 				t.Errorf("the warnings are %q, want %q", got, test.want)
 			}
 		})
+	}
+}
+
+// noteRepeatedFlags is examineArguments without the change of os.Args.
+func noteRepeatedFlags(root *cobra.Command, args []string) {
+	if cmd, rest, err := root.Find(args); err == nil {
+		settings.NoteRepeatedFlags(cmd.Flags(), rest)
+	}
+}
+
+func TestOnlyServersAcceptConflictingFlags(t *testing.T) {
+	t.Setenv("ETCDCTL_ENDPOINTS", "")
+	for line, refused := range map[string]string{
+		"backup restore --from=dir --into=a:1 --prefix=/a/ --prefix=/b/":  "prefix",
+		"backup restore --from=dir --prefix= --prefix=/a/":                "prefix",
+		"snapshot restore file --data-dir a --data-dir b":                 "data-dir",
+		"store verify --data-dir=a --data-dir=b --data-dir=a":             "data-dir",
+		"member remove m1 --user=a:hush --user=b:hush":                    "user",
+		"status -w json --write-out=table":                                "write-out",
+		"status -w json --write-out=json --endpoints=a:1 --endpoints=b:1": "",
+		"snapshot restore file --engine=badger --engine=pebble":           "",
+		"up --members=1 --members=3":                                      "",
+		"balancer --listen-addr=a:1 --listen-addr=b:1":                    "",
+	} {
+		_, err := runUpToItsWork(t, line)
+		want := errCommandRan.Error()
+		if refused != "" {
+			want = "--" + refused + " is given more than once"
+		}
+		if err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "hush") {
+			t.Errorf("%s: got %v, want %q", line, err, want)
+		}
 	}
 }
 

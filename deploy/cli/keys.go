@@ -38,6 +38,13 @@ Keys that have a lease are left out. The first and the last line are comments, b
 		Args: cobra.MaximumNArgs(1),
 	}
 	flags := addClientFlags(cmd.Flags())
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		err := cmd.Root().PersistentPreRunE(cmd, args)
+		if err != nil { // an empty output would be a valid file
+			fmt.Fprintln(cmd.OutOrStdout(), keyfile.Incomplete)
+		}
+		return err
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var n undo.Exported
 		err := flags.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
@@ -74,7 +81,7 @@ func noteLeased(messages io.Writer, keys int) {
 
 type keysImportOptions struct {
 	client *clientFlags
-	prune  string
+	prune  []string
 	dryRun bool
 }
 
@@ -89,7 +96,7 @@ Changes that fit into one transaction are atomic. If a larger import fails, repe
 		Args: cobra.ExactArgs(1), RunE: o.run,
 	}
 	o.client = addClientFlags(cmd.Flags())
-	cmd.Flags().StringVar(&o.prune, "prune", "", "key prefix under which the keys that the file lacks are deleted")
+	cmd.Flags().StringArrayVar(&o.prune, "prune", nil, "key prefix under which the keys that the file lacks are deleted; can be repeated")
 	cmd.Flags().BoolVar(&o.dryRun, "dry-run", false, "list the changes and make none")
 	return cmd
 }
@@ -99,9 +106,9 @@ func (o *keysImportOptions) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if o.prune != "" && !hasKeyUnder(file, o.prune) {
+	if prefix := prefixWithoutKeys(file, o.prune); prefix != "" {
 		return fmt.Errorf(`nothing was changed: the file has no keys under %q, so --prune would delete the whole prefix; `+
-			`check the file and the prefix, or empty the prefix with "etcdctl del --prefix" and import without --prune`, o.prune)
+			`check the file and the prefix, or empty the prefix with "etcdctl del --prefix" and import without --prune`, prefix)
 	}
 	progress := bar.New(cmd.ErrOrStderr())
 	m := undo.Import{Progress: progress.Report, Warnings: cmd.ErrOrStderr()}
@@ -129,29 +136,31 @@ func (o *keysImportOptions) run(cmd *cobra.Command, args []string) error {
 	return err
 }
 
-func hasKeyUnder(file keyfile.File, prefix string) bool {
-	return slices.ContainsFunc(file.Entries, func(e keyfile.Entry) bool { return strings.HasPrefix(e.Key, prefix) })
+// prefixWithoutKeys returns the first prefix under which the file has no key, or "" if there is no such prefix.
+func prefixWithoutKeys(file keyfile.File, prefixes []string) string {
+	for _, prefix := range prefixes {
+		if !slices.ContainsFunc(file.Entries, func(e keyfile.Entry) bool { return strings.HasPrefix(e.Key, prefix) }) {
+			return prefix
+		}
+	}
+	return ""
 }
 
-// readFileForPrune reads the file of an import or a diff. It first refuses a --prune that lacks its prefix.
-func readFileForPrune(cmd *cobra.Command, path, prune string) (file keyfile.File, err error) {
-	if cmd.Flags().Changed("prune") && prune == "" {
+// readFileForPrune reads the file of an import or a diff. It first refuses each --prune that lacks its prefix.
+func readFileForPrune(cmd *cobra.Command, path string, prune []string) (file keyfile.File, err error) {
+	if slices.Contains(prune, "") {
 		return file, errors.New("--prune is empty: specify the prefix under which keys may be deleted")
 	}
-	if strings.HasPrefix(prune, "--") { // such as --dry-run, which would then have no effect
+	if slices.ContainsFunc(prune, func(prefix string) bool { return strings.HasPrefix(prefix, "--") }) { // a --dry-run would have no effect
 		return file, errors.New("--prune is followed by another flag: specify the prefix under which keys may be deleted")
 	}
-	file, err = readImportFile(path, cmd.InOrStdin())
-	if err != nil {
-		return file, err
-	}
-	noteLeased(cmd.ErrOrStderr(), file.Leased)
-	return file, nil
+	return readImportFile(cmd, path, io.Discard)
 }
 
-// readImportFile reads the file at path, or stdin if path is "-".
-func readImportFile(path string, stdin io.Reader) (keyfile.File, error) {
-	name, in := "standard input", stdin
+// readImportFile reads the file at path, or the standard input if path is "-", and copies its bytes to raw. It reports the
+// keys that are left out because they have a lease.
+func readImportFile(cmd *cobra.Command, path string, raw io.Writer) (keyfile.File, error) {
+	name, in := "standard input", cmd.InOrStdin()
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -160,10 +169,11 @@ func readImportFile(path string, stdin io.Reader) (keyfile.File, error) {
 		defer f.Close()
 		name, in = path, f
 	}
-	file, err := keyfile.Read(in)
+	file, err := keyfile.Read(io.TeeReader(in, raw))
 	if err != nil {
 		return file, fmt.Errorf("%s: %w", name, err)
 	}
+	noteLeased(cmd.ErrOrStderr(), file.Leased)
 	return file, nil
 }
 

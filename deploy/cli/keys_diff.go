@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/undo"
+	"github.com/quartet-kv/quartet/gatewayd"
 )
 
 // errKeysDiffer is the only error for which "quartet keys diff" exits with 1.
@@ -19,7 +21,7 @@ var errKeysDiffer = errors.New("the cluster differs from the file")
 
 type keysDiffOptions struct {
 	client *clientFlags
-	prune  string
+	prune  []string
 }
 
 func keysDiffCommand() *cobra.Command {
@@ -33,7 +35,7 @@ The exit status is 0 if no key differs, 1 if a key differs, and 2 for any error.
 		Args: cobra.ExactArgs(1), RunE: o.run,
 	}
 	o.client = addClientFlags(cmd.Flags())
-	cmd.Flags().StringVar(&o.prune, "prune", "", "key prefix under which the keys that the file lacks are differences too")
+	cmd.Flags().StringArrayVar(&o.prune, "prune", nil, "key prefix under which the keys that the file lacks are differences too; can be repeated")
 	return cmd
 }
 
@@ -46,8 +48,8 @@ func (o *keysDiffOptions) run(cmd *cobra.Command, args []string) error {
 	if len(file.Entries) == 0 {
 		return errors.New("the file has no keys to compare")
 	}
-	if !hasKeyUnder(file, o.prune) {
-		return fmt.Errorf("the file has no keys under %q; check the file and the prefix of --prune", o.prune)
+	if prefix := prefixWithoutKeys(file, o.prune); prefix != "" {
+		return fmt.Errorf("the file has no keys under %q; check the file and the prefix of --prune", prefix)
 	}
 	var differing int
 	err = o.client.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
@@ -68,14 +70,17 @@ func keysCheckCommand() *cobra.Command {
 		Use:   "check FILE",
 		Short: "Check a file of keys without a cluster",
 		Long: `Reads FILE as "quartet keys import" does, and prints the number of its keys or its first mistake. FILE may be - for standard input.
-The command contacts no cluster, so it cannot check permissions or the cluster's limit for a request.`,
+It warns if the file exceeds the default limits of --initial-keys. It contacts no cluster, so it cannot check permissions or the cluster's own limits.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			file, err := readImportFile(args[0], cmd.InOrStdin())
+			var raw bytes.Buffer
+			file, err := readImportFile(cmd, args[0], &raw)
 			if err != nil {
 				return err
 			}
-			noteLeased(cmd.ErrOrStderr(), file.Leased)
+			if err := gatewayd.CheckInitialKeys(&raw); err != nil {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning: with the default limits, --initial-keys refuses this file:", err)
+			}
 			_, err = fmt.Fprintf(cmd.OutOrStdout(), "the file is valid, and has %s\n", english.Plural(len(file.Entries), "key", ""))
 			return err
 		},

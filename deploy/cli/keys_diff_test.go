@@ -10,7 +10,7 @@ import (
 
 func TestKeysDiffExitsLikeDiff(t *testing.T) {
 	cluster := embedded.ForTest(t, 1)
-	for _, key := range []string{"/a/1", "/a/2"} {
+	for _, key := range []string{"/a/1", "/a/2", "/b,c/1"} {
 		_, err := cluster.Client().Put(t.Context(), key, "old")
 		if err != nil {
 			t.Fatal(err)
@@ -25,6 +25,10 @@ func TestKeysDiffExitsLikeDiff(t *testing.T) {
 		{"/a/1: new", "", "-old\n+new\nthe cluster differs from the file in 1 key", 1},
 		{"/a/1: old", "--prune=/a/", "--- cluster:/a/2\n+++ /dev/null\n", 1},
 		{"/a/1: old", "--prune=/b/", `no keys under "/b/"`, 2},
+		{"/a/1: old\n/b,c/1: old", "--prune=/a/ --prune=/b,c/", "in 1 key", 1},
+		{"/a/1: old", "--prune=/b/ --prune=/a/", `no keys under "/b/"`, 2},
+		{"/a/1: old", "--prune= --prune=/a/", "--prune is empty", 2},
+		{"/a/1: old", "--user=a:b --user=c:d", "--user is given more than once", 2},
 		{"/a/1: old", "--prune=", "--prune is empty", 2},
 		{"/a/1: old", "--unknown", "unknown flag", 2},
 		{"/a/1: old", "second.yaml", "accepts 1 arg", 2},
@@ -47,11 +51,13 @@ func TestKeysCheckNeedsNoCluster(t *testing.T) {
 		status     int
 	}{
 		{"a: 1\nb: 2", "the file is valid, and has 2 keys", 0},
+		{"a: " + strings.Repeat("v", 2<<20), "--initial-keys refuses this file: the keys must fit into one transaction", 0},
+		{"a: 1\n" + strings.Repeat("#\n", 1<<18), "--initial-keys refuses this file: the file is too large", 0},
 		{"a: 1\na: 2", "keys.yaml: line 2", 1},
 	} {
 		status, out := execute(t.Context(), "quartet", "keys", "check", writeKeys(t, t.TempDir(), c.file))
-		if status != c.status || !strings.Contains(out, c.want) {
-			t.Errorf("%+v: got %d and %q", c, status, out)
+		if status != c.status || !strings.Contains(out, c.want) || strings.Contains(out, "warning") != strings.Contains(c.want, "refuses") {
+			t.Errorf("%.40q: got %d and %q", c.file, status, out)
 		}
 	}
 }

@@ -35,6 +35,9 @@ func TestKeysImportChangesNothing(t *testing.T) {
 	}{
 		{"/a/new: 1", "--prune=", "--prune is empty", 1},
 		{"/a/new: 1", "--prune --dry-run", "followed by another flag", 1},
+		{"/a/new: 1", "--prune --dry-run --prune=/a/", "followed by another flag", 1},
+		{"/a/new: 1", "--prune=/b/ --prune=/a/", `no keys under "/b/"`, 1},
+		{"/a/new: 1", "--dry-run --dry-run=false", "--dry-run is given more than once", 1},
 		{"", "--prune=/a/", "the file has no keys", 1},
 		{"# none\n", "--prune=/a/", "the file has no keys", 1},
 		{"404: Not Found", "--prune=/a/", `no keys under "/a/"`, 1},
@@ -55,9 +58,11 @@ func TestKeysImportChangesNothing(t *testing.T) {
 }
 
 func TestFailedExportEndsWithARefusedLine(t *testing.T) {
-	status, out := execute(t.Context(), "quartet", "keys", "export", "--endpoints=")
-	if status != 1 || !strings.HasPrefix(out, keyfile.Incomplete+"\n") {
-		t.Errorf("got %d and %q", status, out)
+	for _, line := range []string{"quartet keys export --endpoints=", "quartet keys export --endpoints= --key=a --key=b"} {
+		status, out := execute(t.Context(), strings.Fields(line)...)
+		if status != 1 || !strings.HasPrefix(out, keyfile.Incomplete+"\n") {
+			t.Errorf("%s: got %d and %q", line, status, out)
+		}
 	}
 }
 

@@ -107,7 +107,9 @@ func (c startCase) prepare(t *testing.T, dir string) (args, env []string, client
 func execute(ctx context.Context, argv ...string) (status int, output string) {
 	var out strings.Builder
 	root := command()
-	root.SetArgs(arguments(root, argv))
+	args := arguments(root, argv)
+	root.SetArgs(args)
+	noteRepeatedFlags(root, args)
 	root.SetOut(&out)
 	root.SetErr(&out)
 	cmd, err := root.ExecuteContextC(ctx)

@@ -26,7 +26,7 @@ const diffValueBytesMax = 2 << 20
 //
 // Diff reads the cluster at one revision, and fails if that revision is compacted before the end. It holds only one
 // batch of the cluster's values at a time.
-func Diff(ctx context.Context, client *clientv3.Client, entries []keyfile.Entry, prune string, out, warnings io.Writer) (differing int, err error) {
+func Diff(ctx context.Context, client *clientv3.Client, entries []keyfile.Entry, prune []string, out, warnings io.Writer) (differing int, err error) {
 	m := Import{Client: client, Progress: func(string, int64, int64) {}}
 	m.observe = func(c *change, kv *mvccpb.KeyValue) error {
 		if c.Action == skip {

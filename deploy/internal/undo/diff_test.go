@@ -68,9 +68,9 @@ func TestDiffHasTheScopeOfAnImport(t *testing.T) {
 	f.putLeased("/a/lock")
 	f.put("/a/surplus", "")
 	revision := f.put("/b", "")
-	for prune, want := range map[string]int{"": 2, "/a/": 3} {
+	for prune, want := range map[string]int{"": 2, "/a/": 3, "/a/ /a/": 3, "/a/s /a/ /a/0": 3, "/b /a/": 4, "/a/ / /b": 4} {
 		var out, warnings strings.Builder
-		got, err := Diff(t.Context(), f.client, entries, prune, &out, &warnings)
+		got, err := Diff(t.Context(), f.client, entries, strings.Fields(prune), &out, &warnings)
 		if err != nil || got != want || strings.Count(out.String(), "\n+++ ") != want || !strings.Contains(warnings.String(), `skip "/a/0002"`) {
 			t.Errorf("with the prefix %q, got %d keys, %q and %q: %v", prune, got, &out, &warnings, err)
 		}
@@ -79,7 +79,7 @@ func TestDiffHasTheScopeOfAnImport(t *testing.T) {
 		t.Error("the diff has changed the cluster")
 	}
 	f.expect(entries, "/a/", Counts{Create: 1, Update: 1, Delete: 1, Equal: 1, Skip: 2}, 1)
-	got, err := Diff(t.Context(), f.client, entries, "/a/", io.Discard, io.Discard)
+	got, err := Diff(t.Context(), f.client, entries, []string{"/a/"}, io.Discard, io.Discard)
 	if err != nil || got != 0 {
 		t.Errorf("after the import, %d keys differ: %v", got, err)
 	}
@@ -90,7 +90,7 @@ func TestDiffReadsOneRevision(t *testing.T) {
 	entries := numbered(3*batchOpsMax, 1)
 	_, err := f.load(entries[1:], "")
 	f.must(err)
-	got, err := Diff(t.Context(), f.client, entries, "/a/", writerFunc(func([]byte) {
+	got, err := Diff(t.Context(), f.client, entries, []string{"/a/"}, writerFunc(func([]byte) {
 		f.put(entries[len(entries)-1].Key, "later")
 		f.put("/a/later", "")
 	}), io.Discard)
@@ -102,7 +102,7 @@ func TestDiffReadsOneRevision(t *testing.T) {
 		f.must(err)
 	})
 	for prune, entries := range map[string][]keyfile.Entry{"": entries, "/a/": entries[:1]} {
-		_, err = Diff(t.Context(), f.client, entries, prune, compact, io.Discard)
+		_, err = Diff(t.Context(), f.client, entries, strings.Fields(prune), compact, io.Discard)
 		if !errors.Is(err, rpctypes.ErrCompacted) {
 			t.Errorf("after a compaction, got %v with the prefix %q", err, prune)
 		}
@@ -112,7 +112,7 @@ func TestDiffReadsOneRevision(t *testing.T) {
 func TestDiffOfValuesThatExceedOneResponse(t *testing.T) {
 	f := newFixture(t)
 	f.expect(numbered(9, 1<<20), "", Counts{Create: 9}, 9)
-	got, err := Diff(t.Context(), f.client, numbered(9, 1), "", io.Discard, io.Discard)
+	got, err := Diff(t.Context(), f.client, numbered(9, 1), nil, io.Discard, io.Discard)
 	if err != nil || got != 9 {
 		t.Errorf("%d keys differ: %v", got, err)
 	}

@@ -45,17 +45,25 @@ type Import struct {
 	revision int64
 }
 
-// Plan compares the sorted entries with the cluster. Unless prune is empty, it plans to delete the other keys of that
-// prefix. It reads only these keys, so the user needs no permission for any other key.
-func (m *Import) Plan(ctx context.Context, entries []keyfile.Entry, prune string) error {
+// Plan compares the sorted entries with the cluster, and plans to delete the other keys under the prefixes in prune, which
+// may overlap. It reads only these keys, so the user needs no permission for any other key.
+func (m *Import) Plan(ctx context.Context, entries []keyfile.Entry, prune []string) error {
 	for _, e := range entries {
 		m.changes = append(m.changes, &change{Key: e.Key, Value: []byte(e.Value)})
 	}
 	_, err := m.inBatches(ctx, "comparing", m.changes, m.compare)
-	if err != nil || prune == "" {
-		return err
+	for _, prefix := range slices.Compact(slices.Sorted(slices.Values(prune))) {
+		covered := slices.ContainsFunc(prune, func(other string) bool { return other != prefix && strings.HasPrefix(prefix, other) })
+		if err == nil && !covered {
+			err = m.planPrune(ctx, entries, prefix)
+		}
 	}
-	live := cursor{client: m.Client, from: prune, end: clientv3.GetPrefixRangeEnd(prune), limit: 1, revision: m.revision, pinned: m.observe != nil}
+	return err
+}
+
+// planPrune plans to delete the keys under a prefix that the sorted entries lack.
+func (m *Import) planPrune(ctx context.Context, entries []keyfile.Entry, prefix string) error {
+	live := cursor{client: m.Client, from: prefix, end: clientv3.GetPrefixRangeEnd(prefix), limit: 1, revision: m.revision, pinned: m.observe != nil}
 	return live.each(ctx, func(kv *mvccpb.KeyValue) error {
 		_, listed := slices.BinarySearchFunc(entries, string(kv.Key), func(e keyfile.Entry, key string) int { return strings.Compare(e.Key, key) })
 		if listed {

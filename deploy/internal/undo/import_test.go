@@ -80,7 +80,7 @@ func (f *fixture) all() *clientv3.GetResponse {
 
 func (f *fixture) load(entries []keyfile.Entry, prune string) (Counts, error) {
 	m := Import{Client: f.client, Progress: func(string, int64, int64) {}, Warnings: &f.warnings}
-	err := m.Plan(f.Context(), entries, prune)
+	err := m.Plan(f.Context(), entries, strings.Fields(prune))
 	if err == nil {
 		err = m.Apply(f.Context())
 	}

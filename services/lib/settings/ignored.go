@@ -49,18 +49,15 @@ func settingOf(variable string) string {
 	return ""
 }
 
-// repeatedAnnotation marks a flag that has lost a value to a later one on the command line.
-const repeatedAnnotation = "repeated"
-
-// NoteRepeatedFlags marks, for IgnoredFlags, each flag that takes one value and has different values in args. It sets
-// no flag.
+// NoteRepeatedFlags gives the property Repeated to each flag that takes one value and has different values in args. It
+// sets no flag.
 func NoteRepeatedFlags(fs *pflag.FlagSet, args []string) {
-	first := map[string]string{}
+	last := map[string]string{}
 	_ = fs.ParseAll(args, func(f *pflag.Flag, value string) error { // the command itself reports a bad command line
-		if earlier := first[f.Name]; earlier != "" && earlier != value && !isList(f) && !Overridable.Of(f) {
-			return fs.SetAnnotation(f.Name, repeatedAnnotation, []string{})
+		if earlier, given := last[f.Name]; given && earlier != value && !isList(f) && !Overridable.Of(f) {
+			Repeated.Mark(fs, f.Name)
 		}
-		first[f.Name] = value
+		last[f.Name] = value
 		return nil
 	})
 }
@@ -76,7 +73,7 @@ func isList(f *pflag.Flag) bool {
 func IgnoredFlags(fs *pflag.FlagSet) (warnings []string) {
 	isDefault := func(f *pflag.Flag) bool { return f.Value.String() == f.DefValue }
 	fs.VisitAll(func(f *pflag.Flag) {
-		if _, repeated := f.Annotations[repeatedAnnotation]; repeated {
+		if Repeated.Of(f) {
 			warnings = append(warnings, fmt.Sprintf("--%s is given more than once; all values but the last are ignored", f.Name))
 		}
 		needed := fs.Lookup(cmp.Or(Needs.value(f), NeedsIfOn.value(f)))

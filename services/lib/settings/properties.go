@@ -13,8 +13,10 @@ const (
 	TLSVersion Property = "tls-version"
 	// Milliseconds lets a duration be a plain number of milliseconds, as in etcd.
 	Milliseconds Property = "milliseconds"
-	// Overridable lets a later value on the command line replace an earlier one without a warning.
+	// Overridable lets a later value on the command line replace an earlier one without a warning or an error.
 	Overridable Property = "overridable"
+	// Repeated marks a flag that has lost a value to a later one on the command line.
+	Repeated Property = "repeated"
 
 	// Address marks addresses or URLs, which may have a password even without a scheme.
 	Address Property = "address"
