@@ -37,15 +37,17 @@ func TestUndoCommand(t *testing.T) {
 			f.ok(f.client.Put(f.ctx, key, "later"))
 		}
 		f.must(os.MkdirAll(temp+"/quartet-undo-1/temporary-undo-files", 0o700)) // as a killed run leaves it
+		var prefix string
 		check := func(succeeds bool, want string, flags ...string) {
-			args := []string{"backup", "restore", "--from", f.target, "--prefix=/p/", "--temp-dir", temp, "--into", f.source.Endpoints()[0]}
+			args := []string{"backup", "restore", "--from", f.target, "--prefix=" + prefix, "--temp-dir", temp, "--into", f.source.Endpoints()[0]}
 			out, err := f.try(f.program, append(args, flags...)...)
 			if (err == nil) != succeeds || !strings.Contains(out, want) || strings.Contains(out, "secret") || strings.Contains(out, "\x1b") {
 				f.t.Fatalf("%v: %v, want %q:\n%s", flags, err, want, out)
 			}
 		}
+		check(false, "not empty", point)
+		prefix = "/p/"
 		check(false, "requires --to-revision")
-		check(false, "not empty", point, "--prefix=")
 		check(false, "takes no --members", point, "--members=1")
 		check(true, "141 to create, 1 to update, 1 to delete, 0 equal, 1 skipped", point, "--dry-run")
 		check(true, fmt.Sprintf("--to-revision=%d reverts", f.catchUp()), point, "--dry-run")
