@@ -99,7 +99,6 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 		a.start(ctx, r.Overdue).overdue = true
 	}
 	var none T
-	var ejection ejectionTimer
 	for ctx.Err() == nil {
 		changed, now := s.Changed(), time.Now()
 		a.onView(s.View())
@@ -110,7 +109,6 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 		if len(a.running) == 0 && !a.awaitsEjectedStore() {
 			return none, cmp.Or(a.localErr, a.err)
 		}
-		ejection.update(a.Retained && a.localErr != nil && !slices.ContainsFunc(a.running, a.atHealthyStore))
 		select {
 		case reply := <-a.replies:
 			if a.onReply(ctx, reply) {
@@ -118,7 +116,7 @@ func Ask[T any](ctx context.Context, s Servers, r Request, call func(ctx context
 			}
 		case <-a.graceEnded:
 			return none, a.localErr
-		case <-ejection.expired:
+		case <-a.ejectionsExpired():
 			return none, a.localErr
 		case <-changed:
 		case <-a.nextDeadline(now):
@@ -205,6 +203,22 @@ func (a *asker[T]) awaitsEjectedStore() bool {
 	return a.Retained && a.localErr != nil && slices.ContainsFunc(a.view.Members, func(m Member) bool {
 		return m.StoreEjected && m.Reachable && !slices.Contains(a.excluded, m.Id)
 	})
+}
+
+// ejectionsExpired returns a channel that receives when a Retained read has waited enough for the ejected stores. The time
+// counts from their failure, so a store that has long been dead delays no read. The channel is nil while the read has
+// another reason to wait.
+func (a *asker[T]) ejectionsExpired() <-chan time.Time {
+	if !a.Retained || a.localErr == nil || slices.ContainsFunc(a.running, a.atHealthyStore) {
+		return nil
+	}
+	var wait time.Duration
+	for _, m := range a.view.Members {
+		if m.StoreEjected && !slices.Contains(a.excluded, m.Id) {
+			wait = max(wait, time.Until(m.storeFailed.Add(retainedEjectionMax)))
+		}
+	}
+	return time.After(wait)
 }
 
 func (a *asker[T]) atHealthyStore(at *attempt[T]) bool { return !a.view.StoreEjected(at.member) }

@@ -24,7 +24,11 @@ import (
 func viewOfThree(leader, ejected uint64) View {
 	v := View{Leader: leader}
 	for id := uint64(1); id <= 3; id++ {
-		v.Members = append(v.Members, Member{Member: &consensuspb.Member{Id: id}, Reachable: true, StoreEjected: id == ejected})
+		m := Member{Member: &consensuspb.Member{Id: id}, Reachable: true, StoreEjected: id == ejected}
+		if m.StoreEjected {
+			m.storeFailed = time.Now()
+		}
+		v.Members = append(v.Members, m)
 	}
 	return v
 }
@@ -156,18 +160,24 @@ func TestAskReturnsALocalErrorOnlyIfNoServerAnswers(t *testing.T) {
 func TestRetainedReadWaitsForAnEjectedStore(t *testing.T) {
 	for name, c := range map[string]struct {
 		unreachable bool
+		failedAgo   time.Duration
 		ejectedFor  time.Duration
 		err         error
 		took        time.Duration
 	}{
 		"the store returns":       {ejectedFor: 4 * Patience, took: 4 * Patience},
 		"the store never returns": {ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted, took: retainedEjectionMax},
-		"the member is down":      {unreachable: true, ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted},
+		"the store has failed before the read": {
+			failedAgo: time.Second, ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted, took: retainedEjectionMax - time.Second,
+		},
+		"the store is long dead": {failedAgo: time.Minute, ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted},
+		"the member is down":     {unreachable: true, ejectedFor: time.Hour, err: rpctypes.ErrGRPCCompacted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d, began, v := New(Config{}), time.Now(), viewOfThree(1, 3)
 				v.Members[2].Reachable = !c.unreachable
+				v.Members[2].storeFailed = began.Add(-c.failedAgo)
 				d.publish(v)
 				defer time.AfterFunc(c.ejectedFor, func() { d.publish(viewOfThree(1, 0)) }).Stop()
 				_, err := Ask(t.Context(), d, Request{Retained: true}, func(_ context.Context, member uint64) (uint64, error) {

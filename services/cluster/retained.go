@@ -12,7 +12,7 @@ const (
 	retainedEjectionMax = 10 * time.Second
 )
 
-// ejectionTimer measures retainedEjectionMax. The zero value is a stopped timer.
+// ejectionTimer measures retainedEjectionMax while a message of a stream is late. The zero value is a stopped timer.
 type ejectionTimer struct{ expired <-chan time.Time }
 
 // update starts the timer when an ejection begins, and stops it when the ejection ends.
