@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -43,7 +44,7 @@ func (o *operator) stopAll(members []*machine, spared ...*machine) (starts []fun
 }
 
 // resume starts the machines one after another. As soon as they have a quorum, it marks the canary and starts a
-// workload. If conflicting logs leave no side a quorum, the operator follows the members' advice.
+// workload. If the loss has left a state from which no quorum can continue, the operator forces a new cluster.
 func (o *operator) resume(starts []func(), spared ...*machine) {
 	var delay time.Duration
 	for _, start := range starts {
@@ -52,17 +53,19 @@ func (o *operator) resume(starts []func(), spared ...*machine) {
 	}
 	o.deadline = time.Now().Add(faultsLast + serviceWithin)
 	o.conflicted.Store(false)
-	began, stuck := time.Now(), false
+	began := time.Now()
+	var survivors []*machine
 	o.until("a quorum", func(ctx context.Context) error {
-		stuck = o.conflicted.Load() && time.Since(began) > conflictWithin && o.leader() == nil
-		if stuck {
+		if time.Since(began) > conflictWithin {
+			survivors = o.survivorsOfDeadlock(ctx)
+		}
+		if survivors != nil {
 			return nil
 		}
 		return o.markCanary(ctx)
 	})
-	if stuck {
-		o.journal.count("conflicting logs without a quorum: the operator forces a new cluster")
-		o.forceOneOf(o.shuffled(), nil)
+	if survivors != nil {
+		o.forceOneOf(survivors, nil)
 		return
 	}
 	for _, m := range spared {
@@ -71,6 +74,38 @@ func (o *operator) resume(starts []func(), spared ...*machine) {
 		}
 	}
 	o.startWorkload(true)
+}
+
+// survivorsOfDeadlock returns the members in the order in which the operator tries to force a new cluster on them. It
+// returns nil unless the cluster is in one of the two states that the failure model leaves to an operator:
+//
+//   - Conflicting logs leave no side a quorum.
+//   - No quorum has a usable store, because the only source for a copy has applied entries that its log lacks.
+func (o *operator) survivorsOfDeadlock(ctx context.Context) []*machine {
+	if o.conflicted.Load() && o.leader() == nil {
+		o.journal.count("conflicting logs without a quorum: the operator forces a new cluster")
+		return o.shuffled()
+	}
+	members := o.currentMembers()
+	var ahead *machine
+	waiting := 0
+	for _, m := range members {
+		log, logErr := o.status(ctx, m)
+		store, storeErr := o.storeStatus(ctx, m)
+		switch {
+		case logErr != nil || storeErr != nil:
+			return nil
+		case strings.Contains(store.Waiting, "quartet member recover"):
+			waiting++
+		case store.Applied.GetIndex() > log.Commit:
+			ahead = m
+		}
+	}
+	if ahead == nil || len(members)-waiting > len(members)/2 {
+		return nil
+	}
+	o.journal.count("a quorum of stores has no source: the operator forces a new cluster")
+	return append([]*machine{ahead}, without(members, ahead)...)
 }
 
 // loseMajority takes the volumes of at least half of the members, and often spares a member under repair.
