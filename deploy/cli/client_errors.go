@@ -82,6 +82,14 @@ func withRemedy(err error) error {
 	return explainedError{text, err}
 }
 
+// withoutRetry hides the status code after which clientv3 repeats a call. The error keeps its text and its remedy.
+func withoutRetry(err error) error {
+	if status.Code(err) == codes.Unavailable {
+		return errors.New(withRemedy(err).Error())
+	}
+	return err
+}
+
 // explainOutage is withRemedy for a call that an outage may have prevented. The cause comes from /health, which needs no login.
 func explainOutage(c clientv3.Config, err error) error {
 	if !migrate.IsUnavailable(err) {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -21,6 +22,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -56,6 +58,49 @@ func TestFailedConnectionsGetRemedies(t *testing.T) {
 		if !strings.Contains(got, want) || strings.Contains(got, "desc =") {
 			t.Errorf("%s: got %s, want %s without gRPC's framing", endpoint, got, want)
 		}
+	}
+}
+
+func TestStatusDoesNotWaitForALoginAtAnEndpointThatIsDown(t *testing.T) {
+	_, got := execute(t.Context(), "quartet", "status", closedAddress(t), "--user=root:root")
+	if !strings.Contains(got, "nothing listens there") || strings.Contains(got, "deadline") {
+		t.Errorf("got %s", got)
+	}
+}
+
+// leaderlessSource responds to the checks of "snapshot save", and then loses its leader.
+type leaderlessSource struct {
+	pb.UnimplementedKVServer
+	pb.UnimplementedMaintenanceServer
+}
+
+func (leaderlessSource) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+	return &pb.StatusResponse{}, nil
+}
+
+func (leaderlessSource) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return &pb.RangeResponse{}, nil
+}
+
+func (leaderlessSource) Snapshot(*pb.SnapshotRequest, grpc.ServerStreamingServer[pb.SnapshotResponse]) error {
+	return rpctypes.ErrGRPCNoLeader
+}
+
+func TestSnapshotSaveReportsAnUnavailableEndpoint(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	defer server.Stop()
+	pb.RegisterKVServer(server, leaderlessSource{})
+	pb.RegisterMaintenanceServer(server, leaderlessSource{})
+	go func() { _ = server.Serve(listener) }() // Stop ends it
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	_, got := execute(ctx, "quartet", "snapshot", "save", filepath.Join(t.TempDir(), "saved.db"), "--endpoints", listener.Addr().String())
+	if !strings.Contains(got, "no leader") {
+		t.Errorf("got %s", got)
 	}
 }
 

@@ -58,6 +58,20 @@ func checkWaiting(c clientv3.Config) error {
 	return fmt.Errorf("%w at %s:\n%s", errWaiting, strings.Join(c.Endpoints, ","), strings.Join(slices.Compact(reasons), "\n"))
 }
 
+// fromFirstRunning rotates the endpoints, so that they begin with the first one that runs. A command that tries them one
+// by one would otherwise wait for each endpoint that is down, because that endpoint may be starting.
+func fromFirstRunning(ctx context.Context, c clientv3.Config) []string {
+	for i, endpoint := range c.Endpoints {
+		probe, cancel := context.WithTimeout(ctx, waitingCheckMax)
+		_, err := askWaiting(probe, endpoint, c.TLS)
+		cancel()
+		if err == nil {
+			return slices.Concat(c.Endpoints[i:], c.Endpoints[:i])
+		}
+	}
+	return c.Endpoints
+}
+
 // getFromEndpoint sends an HTTP request to a client endpoint. The caller must close the body of the response.
 func getFromEndpoint(ctx context.Context, endpoint, route string, secure *tls.Config) (*http.Response, error) {
 	transport := &http.Transport{TLSClientConfig: secure.Clone(), DisableKeepAlives: true}

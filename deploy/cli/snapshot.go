@@ -48,7 +48,7 @@ uses the first endpoint that can confirm this with a quorum, and fails if there 
 				return err
 			}
 			var failures []error
-			for _, endpoint := range c.Endpoints {
+			for _, endpoint := range fromFirstRunning(cmd.Context(), c) {
 				err := saveSnapshot(cmd.Context(), c, endpoint, args[0], acceptStale, cmd.ErrOrStderr())
 				if err == nil {
 					fmt.Fprintln(cmd.OutOrStdout(), "Snapshot saved at", args[0])
@@ -101,8 +101,8 @@ func saveSnapshot(ctx context.Context, c clientv3.Config, endpoint, path string,
 		return err
 	}
 	if !acceptStale {
-		// After a linearizable read, a member of etcd has applied every acknowledged write. A gateway may read from any
-		// store, but it waits for its member's store before a snapshot, and fails instead if the required leader is lost.
+		// After a linearizable read, a member of etcd has applied every acknowledged write. A gateway chooses a
+		// store that has them too, and fails instead if the required leader is lost.
 		read, cancel := context.WithTimeout(ctx, askMax)
 		defer cancel()
 		if _, err := client.Get(read, "\x00", clientv3.WithCountOnly()); isFinal(err) {
@@ -120,13 +120,13 @@ func saveSnapshot(ctx context.Context, c clientv3.Config, endpoint, path string,
 	return err
 }
 
-// reportDownload shows how far a snapshot has come. Its messages say how much remains,
-// which etcd's client keeps to itself.
+// reportDownload shows the progress of a snapshot, which etcd's client does not expose. It also makes the download fail
+// when the endpoint becomes unavailable, where that client would wait silently and without a limit.
 func reportDownload(b *bar.Bar) grpc.StreamClientInterceptor {
 	return func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-		stream, err := open(ctx, desc, conn, method, opts...)
+		stream, err := open(ctx, desc, conn, method, append(opts, grpc.WaitForReady(false))...)
 		if err != nil {
-			return nil, err
+			return nil, withoutRetry(err)
 		}
 		return &download{ClientStream: stream, bar: b}, nil
 	}
@@ -144,7 +144,7 @@ func (d *download) RecvMsg(m any) error {
 		d.bytes += int64(len(chunk.Blob))
 		d.bar.Report("saving", d.bytes, d.bytes+int64(chunk.RemainingBytes))
 	}
-	return err
+	return withoutRetry(err)
 }
 
 func snapshotInspect() *cobra.Command {

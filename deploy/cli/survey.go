@@ -10,6 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -153,6 +157,7 @@ func (e *surveyed) overview(ctx context.Context) (*gatewaypb.Cluster, error) {
 		config := e.config
 		lifetime, abandon := context.WithCancelCause(context.WithoutCancel(ctx))
 		config.Context = lifetime
+		config.DialOptions = append(slices.Clip(config.DialOptions), grpc.WithChainUnaryInterceptor(loginWithoutWait))
 		keep := context.AfterFunc(ctx, func() { abandon(context.Cause(ctx)) })
 		client, err := newClient(config)
 		if !keep() && err == nil {
@@ -164,6 +169,18 @@ func (e *surveyed) overview(ctx context.Context) (*gatewaypb.Cluster, error) {
 		e.client = client
 	}
 	return askStatus(ctx, e.client)
+}
+
+// loginWithoutWait fails a login at once if the endpoint accepts no connection. clientv3 would wait for that endpoint.
+func loginWithoutWait(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	if method != pb.Auth_Authenticate_FullMethodName {
+		return invoke(ctx, method, req, reply, conn, opts...)
+	}
+	err := invoke(ctx, method, req, reply, conn, append(opts, grpc.WaitForReady(false))...)
+	if conn.GetState() == connectivity.TransientFailure {
+		return withoutRetry(err)
+	}
+	return err
 }
 
 // responding returns the endpoints whose latest response is an overview.

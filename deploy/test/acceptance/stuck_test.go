@@ -135,23 +135,3 @@ func callAll(t *testing.T, gateways []calls) (report string) {
 	}
 	return report
 }
-
-// TestSnapshotAndHashHaveWhatWasAcknowledged, although the member's own store hears of it later.
-func TestSnapshotAndHashHaveWhatWasAcknowledged(t *testing.T) {
-	onFresh(t, harness.Options{Members: 3}, func(t *testing.T, tg *target) {
-		s, must := newScene(t, tg), newUsers(t, tg).must
-		must(pb.NewMaintenanceClient(s.leaderConn()).MoveLeader(s.ctx, &pb.MoveLeaderRequest{TargetID: statusOf(t, tg.client, tg.Endpoints()[1]).Header.MemberId}))
-		must(nil, tg.Kill(s.ctx, "consensusd-1"))
-		s.must(s.put("a", ""))
-		own := pb.NewMaintenanceClient(tg.conn)
-		short, cancel := context.WithTimeout(s.ctx, 500*time.Millisecond)
-		defer cancel()
-		if stream, err := own.Snapshot(short, &pb.SnapshotRequest{}); err == nil {
-			if _, err := stream.Recv(); err == nil {
-				t.Error("a snapshot of a store that lacks the put")
-			}
-		}
-		must(nil, tg.Restart("consensusd-1"))
-		must(own.HashKV(s.ctx, &pb.HashKVRequest{Revision: s.base + 1}))
-	}, harness.Split)
-}

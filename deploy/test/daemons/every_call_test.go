@@ -319,7 +319,8 @@ func TestPhysicalCompactionWaitsOnlyForAStoreThatCanFinishIt(t *testing.T) {
 	})
 }
 
-// As in etcd, a member without a quorum serves a snapshot, however slowly. With a leader, a snapshot has every acknowledged write.
+// As in etcd, a member without a quorum serves a snapshot, however slowly. With a leader, only a store with every
+// acknowledged write serves one.
 func TestSlowSnapshotDuringAnOutage(t *testing.T) {
 	inEachOutage(t, func(t *testing.T, c *testCluster, o outage) {
 		c.linkDelay = slowStore
@@ -331,9 +332,41 @@ func TestSlowSnapshotDuringAnOutage(t *testing.T) {
 		for err == nil {
 			_, err = stream.Recv()
 		}
-		leaderless := o.majorityStops || o.blocked == peerpb.Peer_ServiceDesc.ServiceName
-		if (leaderless && !errors.Is(err, io.EOF)) || (!leaderless && status.Code(err) != codes.Unavailable) {
-			t.Errorf("got %v; the cluster has no leader: %t", err, leaderless)
+		want := io.EOF
+		switch o.blocked {
+		case storesOf(0, 1), "ReadIndex":
+			want = rpctypes.ErrGRPCTimeout
+		case storesOf(0, 1, 2):
+			want = status.Errorf(codes.FailedPrecondition, "")
+		}
+		if status.Code(err) != status.Code(want) || errors.Is(err, io.EOF) != errors.Is(want, io.EOF) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	})
+}
+
+// An operator who rescues data chooses the member by its endpoint, even if other stores have more.
+func TestSnapshotWithoutALeaderUsesAnotherStoreOnlyIfTheMemberIsDown(t *testing.T) {
+	inBubble(t, 3, func(t *testing.T, c *testCluster) {
+		g := c.gateway(t, c.atLaggard)
+		outage{lag: laggardsEntries, blocked: peerpb.Peer_ServiceDesc.ServiceName}.begin(c, func() { putCandidate(t, g, "") })
+		hasPut := func() bool {
+			time.Sleep(5 * time.Second) // a leader without a quorum steps down, and the gateway notices a stop
+			stream, err := etcdserverpb.NewMaintenanceClient(g.conn(t)).Snapshot(within(t, endsWithin), &etcdserverpb.SnapshotRequest{})
+			check(t, err)
+			var file strings.Builder
+			for chunk, err := stream.Recv(); !errors.Is(err, io.EOF); chunk, err = stream.Recv() {
+				check(t, err)
+				file.Write(chunk.Blob)
+			}
+			return strings.Contains(file.String(), "o/1")
+		}
+		if hasPut() {
+			t.Error("the snapshot comes from another member")
+		}
+		c.members[laggard].stop()
+		if !hasPut() {
+			t.Error("the snapshot of another member lacks the put")
 		}
 	})
 }

@@ -69,11 +69,10 @@ func TestCatchUpWaitsForEntriesWithoutRevision(t *testing.T) {
 		"current store":              {cluster: laggingCluster{leaderLost: never}},
 		"lagging store":              {cluster: laggingCluster{applied: time.Second, leaderLost: never}, wantWait: time.Second},
 		"stuck store":                {cluster: laggingCluster{applied: never, leaderLost: never}, wantWait: requestTimeout, wantErr: true},
-		"fenced store":               {cluster: laggingCluster{applied: never, leaderLost: never, fenced: "corrupt"}},
-		"fenced, leader required":    {cluster: laggingCluster{leaderLost: never, fenced: "corrupt"}, requireLeader: true, wantErr: true},
+		"fenced store":               {cluster: laggingCluster{applied: never, leaderLost: never, fenced: "corrupt"}, wantErr: true},
 		"no leader":                  {cluster: laggingCluster{applied: never, noQuorum: true}},
-		"required leader steps down": {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, requireLeader: true, wantWait: askMax + catchUpPause, wantErr: true},
-		"leader steps down":          {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, wantWait: askMax + catchUpPause},
+		"required leader steps down": {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, requireLeader: true, wantWait: askMax + readIndexPause, wantErr: true},
+		"leader steps down":          {cluster: laggingCluster{applied: never, leaderLost: askMax / 2, noQuorum: true}, wantWait: askMax + readIndexPause},
 		"no read index in time":      {cluster: laggingCluster{leaderLost: never, noQuorum: true}, wantWait: requestTimeout, wantErr: true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -84,7 +83,7 @@ func TestCatchUpWaitsForEntriesWithoutRevision(t *testing.T) {
 				if c.requireLeader {
 					ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 				}
-				err := New(Deps{Edge: edge, Directory: &c.cluster, LeaderIndex: &c.cluster}).catchUp(ctx)
+				err := New(Deps{Edge: edge, Directory: &c.cluster, LeaderIndex: &c.cluster}).catchUp(ctx, 1)
 				if waited := time.Since(c.cluster.start); waited != c.wantWait || (err != nil) != c.wantErr {
 					t.Errorf("catchUp returned %v after %v; want an error: %t, after %v", err, waited, c.wantErr, c.wantWait)
 				}

@@ -1,6 +1,6 @@
-// Package maintenance implements etcd's Maintenance service. Status, hashes, snapshots, defragmentation and
-// leadership transfer apply to the consensusd and the store of the member that the gateway is bound to. Alarms
-// apply to the whole cluster.
+// Package maintenance implements etcd's Maintenance service. Status, hashes, defragmentation and leadership transfer
+// apply to the consensusd and the store of the member that the gateway is bound to. Snapshots and alarms apply to the
+// whole cluster.
 package maintenance
 
 import (
@@ -17,19 +17,17 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"github.com/quartet-kv/quartet/gatewayd/internal/members"
 	"github.com/quartet-kv/quartet/gatewayd/internal/rpc"
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/storepb"
-	"github.com/quartet-kv/quartet/services/cluster"
 	"github.com/quartet-kv/quartet/services/lib/errs"
 )
 
 // Directory reaches the daemons of a member.
 type Directory interface {
-	View() cluster.View
+	members.Directory
 	Consensus(member uint64) (consensuspb.ConsensusClient, error)
-	Members(member uint64) (consensuspb.MembersClient, error)
-	Store(member uint64) (storepb.StoreClient, error)
 	StoreBulk(member uint64) (storepb.StoreClient, error)
 }
 
@@ -82,27 +80,35 @@ func (s *Server) HashKV(ctx context.Context, r *etcdserverpb.HashKVRequest) (*et
 	}, nil
 }
 
+// hash returns the hash of the member's store at a revision, once that store has caught up.
 func (s *Server) hash(ctx context.Context, revision int64) (*storepb.HashResponse, error) {
 	const hashMax = 15 * time.Minute // all keys are read
 	limited, cancel := context.WithTimeout(ctx, hashMax)
 	defer cancel()
-	if err := s.catchUp(ctx); err != nil {
+	member := s.Edge.Identity().MemberID
+	err := s.catchUp(ctx, member)
+	if err != nil {
 		return nil, err
 	}
-	client, err := s.Directory.Store(s.Edge.Identity().MemberID)
+	client, err := s.Directory.Store(member)
 	if err != nil {
-		return nil, rpc.ReadError(ctx, err)
+		return nil, s.storeError(ctx, member, err)
 	}
 	h, err := client.Hash(limited, &storepb.HashRequest{Revision: revision, BeforeCompaction: true})
-	return h, rpc.ReadError(ctx, err)
+	return h, s.storeError(ctx, member, err)
 }
 
-// MoveLeader gives leadership to another voter. As in etcd, it is asked of the
-// leader: here of a gateway that speaks for it. The response has no header.
+// MoveLeader transfers the leadership to another voter. As etcd accepts it only at the leader, the gateway must be bound
+// to the leader. A target that is down is refused, because the attempt would only delay writes. The response has no header.
 func (s *Server) MoveLeader(ctx context.Context, r *etcdserverpb.MoveLeaderRequest) (*etcdserverpb.MoveLeaderResponse, error) {
 	self := s.Edge.Identity().MemberID
-	if s.Directory.View().Leader != self {
+	view := s.Directory.View()
+	if view.Leader != self {
 		return nil, rpctypes.ErrGRPCNotLeader
+	}
+	target, known := view.Member(r.TargetID)
+	if known && !target.Learner && !target.Reachable {
+		return nil, s.unavailable("consensusd", r.TargetID, "it cannot become the leader")
 	}
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
@@ -119,17 +125,18 @@ func (s *Server) MoveLeader(ctx context.Context, r *etcdserverpb.MoveLeaderReque
 	return &etcdserverpb.MoveLeaderResponse{}, nil
 }
 
-// Defragment makes the member's store give back space that it no longer needs, and
-// answers at once: nothing stops for it.
+// Defragment makes the member's store release the space that it no longer needs. The store does that in the background,
+// so the call returns at once.
 func (s *Server) Defragment(ctx context.Context, _ *etcdserverpb.DefragmentRequest) (*etcdserverpb.DefragmentResponse, error) {
 	limited, cancel := s.Edge.Limit(ctx)
 	defer cancel()
-	client, err := s.Directory.Store(s.Edge.Identity().MemberID)
+	member := s.Edge.Identity().MemberID
+	client, err := s.Directory.Store(member)
 	if err == nil {
 		_, err = client.Reclaim(limited, &storepb.ReclaimRequest{})
 	}
 	if err != nil {
-		return nil, rpc.ReadError(ctx, err)
+		return nil, s.storeError(ctx, member, err)
 	}
 	return &etcdserverpb.DefragmentResponse{}, nil
 }
