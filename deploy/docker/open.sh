@@ -6,6 +6,7 @@ open_project() {
   program=(docker compose)
   docker compose version &>/dev/null || program=(docker-compose)
   program+=("$@")
+  [[ $* != *--progress* ]] || program+=(--progress=plain) # the flag would override COMPOSE_PROGRESS of project.sh
   require_working_compose
   # These versions include depends_on in a service's hash, but drop it with --no-deps. The next "up" would replace the container again.
   case $(compose version --short | tr -d v) in

@@ -6,6 +6,8 @@
 explain_seconds=20
 # A container that Docker has restarted this often is taken as unable to start.
 restarts_max=6
+# The scripts read Compose's progress, and remove a member's containers only after it has left. The shell overrides .env.
+export COMPOSE_PROGRESS=plain COMPOSE_ANSI=never COMPOSE_STATUS_STDOUT=false COMPOSE_REMOVE_ORPHANS=false
 
 fail() { printf '%s\n' "$@" >&2; exit 1; }
 compose() { "${program[@]}" "$@" </dev/null; }
@@ -25,7 +27,8 @@ service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
 
 read_hashes() { hashes=$(compose --profile="$prefix"{compact,single,backup} config --hash='*' 2>/dev/null); }
 
-# volumes prints the key and the name of each volume of the project.
+# These print the key and the name of each network, or of each volume, of the project.
+networks() { docker network ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.network"}} {{.Name}}'; }
 volumes() { docker volume ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.volume"}} {{.Name}}'; }
 
 # describe SERVICE... prints a line for each container of the services: its ID, service, state, hash of settings and image.

@@ -4,7 +4,7 @@
 # does not restore the name of a service, so a container without that name is connected again.
 repair() {
   local networks id service state key network attached name
-  networks=$(docker network ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.network"}} {{.Name}}')
+  networks=$(networks)
   while read -r id service state _; do
     if [[ $state == paused ]]; then
       echo "Unpausing $service."

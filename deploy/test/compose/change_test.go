@@ -107,7 +107,7 @@ func TestChangesBesideFaults(t *testing.T) {
 	c := newClone(t)
 	c.set("QUARTET_GATEWAYS", "3")
 	override := filepath.Join(c.root, "docker-compose.override.yml")
-	const quota = "services: {stored-1: &quota {environment: {QUARTET_STORED_QUOTA_BYTES: 1MiB}}, stored-2: *quota, stored-3: *quota}\n"
+	quota := "services: {stored-1: &quota {environment: {QUARTET_STORED_QUOTA_BYTES: 1MiB}}, stored-2: *quota, stored-3: *quota}\n"
 	c.write(override, quota)
 	c.run("make", "compose")
 
@@ -120,15 +120,21 @@ func TestChangesBesideFaults(t *testing.T) {
 		t.Errorf("after the kill of the first of %s, scaling down has left %s", gateways, left)
 	}
 
-	refused := func(want string) {
+	refused := func(want string) string {
 		before := c.instances()
 		out := c.run("sh", "-c", "! make compose")
 		if !strings.Contains(out, want) || !maps.EqualFunc(before, c.instances(), slices.Equal) {
 			t.Errorf("want a refusal with %q that changes nothing, got:\n%s", want, out)
 		}
+		return out
 	}
-	c.write(override, quota+"networks: {daemons: {driver_opts: {com.docker.network.driver.mtu: '1400'}}}")
-	refused("etwork")
+	const network = "networks: {daemons: {driver_opts: {com.docker.network.driver.mtu: '1400'}}}"
+	c.write(override, quota+network)
+	stop := regexp.MustCompile(`docker.compose .* down.*`).FindString(refused("daemons lacks com.docker.network.driver.mtu: 1400"))
+	c.run("sh", "-ec", stop+"; make compose")
+	c.write(override, quota)
+	refused("daemons still has com.docker.network.driver.mtu: 1400")
+	quota = network + "\n" + quota
 	c.write(override, quota)
 
 	_, err := c.client(c.addr(balancerPort)).Put(c.ctx, "large", strings.Repeat("x", 950_000))

@@ -12,7 +12,7 @@ import (
 func runSteps(t *testing.T, script string, args ...string) (string, error) {
 	testcache.Disable()
 	script = `set -euo pipefail; project=p prefix= program=(docker compose)
-for part in project release members resize; do . "../../docker/$part.sh"; done
+for part in project release networks members resize; do . "../../docker/$part.sh"; done
 ` + script
 	out, err := exec.CommandContext(t.Context(), "bash", append([]string{"-c", script, "bash"}, args...)...).CombinedOutput()
 	return string(out), err
@@ -125,6 +125,38 @@ func TestScriptsFindOutdatedContainers(t *testing.T) {
 		if err != nil || out != "stored-3 stored-1 / old / old new\n" {
 			t.Errorf("%s: got %v:\n%s", name, err, out)
 		}
+	}
+}
+
+// fakeNetwork has an internal network of a daemon that adds an MTU to each network. The argument is its configuration.
+const fakeNetwork = `config=$'networks:\n  bus:'"$1"$'\n  peers:\n    driver: macvlan\nvolumes:'
+networks() { echo bus p_bus; }
+docker() { echo id; }
+actual_settings() { echo 'mtu: 1400'; [[ $1 == id ]] || printf '%s\n' 'name: p_bus' 'internal: true' 'subnet: 10.0.0.0/24'; }
+network_changes || true`
+
+func TestScriptsFindChangedNetworks(t *testing.T) {
+	const internal = "\n    internal: true"
+	for config, want := range map[string]string{
+		internal: "",
+		internal + "\n    name: p_bus\n    enable_ipv6: false\n    ipam:\n      config:\n      - subnet: '10.0.0.0/24'": "",
+		internal + "\n    ipam:\n      config:\n        - subnet: 10.1.0.0/24":                                          "lacks subnet: 10.1.0.0/24",
+		internal + "\n    name: other": "lacks name: other",
+		" {}":                          "still has internal: true",
+	} {
+		out, err := runSteps(t, fakeNetwork, config)
+		if err != nil || !strings.Contains(out, want) || (out == "") != (want == "") {
+			t.Errorf("with %q, want %q, got %v:\n%s", config, want, err, out)
+		}
+	}
+}
+
+func TestScriptsOverrideVariablesOfCompose(t *testing.T) {
+	t.Setenv("COMPOSE_PROGRESS", "quiet")
+	t.Setenv("COMPOSE_ANSI", "always")
+	out, err := runSteps(t, "printenv COMPOSE_PROGRESS COMPOSE_ANSI COMPOSE_STATUS_STDOUT COMPOSE_REMOVE_ORPHANS")
+	if err != nil || out != "plain\nnever\nfalse\nfalse\n" {
+		t.Errorf("got %v:\n%s", err, out)
 	}
 }
 
