@@ -1,5 +1,5 @@
-# The step of up.sh and apply.sh that keeps one directory from changing the cluster of another. Compose names a project
-# after its directory, so two clones with the same name would share their containers and volumes.
+# The steps of up.sh and apply.sh that keep a project from taking the cluster or the backup of another. Compose names a
+# project after its directory, so two clones with the same name would share their containers and volumes.
 
 # find_project sets "prefix" and "new_image" from the configuration, and also "project" and "owner". The owner is the
 # directory to which this run's cluster belongs: the clone, or the application that includes it.
@@ -45,6 +45,18 @@ require_owner() {
   fail "The Compose project $project has a cluster that belongs to $(sed -n 1p <<<"$owners"), not to $owner. Nothing was changed." \
     '- To run a second cluster, set COMPOSE_PROJECT_NAME, QUARTET_IMAGE, QUARTET_PORTS and QUARTET_CONSOLE_PORT to new values in .env.' \
     '  See "Run two clusters" in docs/reference/compose.md.' \
-    "- To take over the cluster and its data, for example after you moved or cloned the directory, first bring along its .env and" \
-    "  override files. Then repeat the command once, with TAKE_OVER=$project before it."
+    "- To take over the cluster and its data, for example after you moved or cloned the directory, first bring along its .env, override" \
+    "  files and ${prefix}compose-backups. Then repeat the command once, with TAKE_OVER=$project before it."
+}
+
+# require_restore fails if a project without volumes is about to start an empty cluster beside a backup in a directory.
+require_restore() {
+  local settings directory
+  settings=$(service_config "${prefix}check" | tr -d "\"'" | grep -E '^ *(QUARTET_BACKUP_(DIR|URL): .|COMPOSE_PROFILES: .*backup)') || return 0
+  directory=$(sed -n 's/^ *QUARTET_BACKUP_DIR: //p' <<<"$settings")
+  : "${directory:=$(CDPATH= cd "$scripts/../.." && pwd)/${prefix}compose-backups}"
+  [[ -e $directory/backups && $settings != *_URL:* && ! $(volumes | grep -E "^$prefix(tmp|consensus-1) ") ]] || return 0
+  fail "The project $project has no data, but $directory has the backup of an earlier cluster. Nothing was changed." \
+    "- To restore it, run this, and repeat the command: ${program[*]} run --rm -T quartet-restore backup restore --from /data/backups" \
+    '- To start empty, rename that directory, or set QUARTET_BACKUP_DIR to an empty one. Then repeat the command.'
 }

@@ -76,6 +76,7 @@ type envCheck struct {
 
 	dirs                                    []string
 	backupDir, prefix, statusFile, keysFile string
+	oldBackupDir                            string
 	user                                    int
 	members, forget                         bool
 
@@ -95,6 +96,7 @@ func Command(program Program) *cobra.Command {
 	cmd.Flags().StringSliceVar(&c.dirs, "dirs", nil, "directories that may contain .env, the clone first")
 	cmd.Flags().IntVar(&c.user, "uid", 0, "user and group to continue as after reading .env; 0 changes neither")
 	cmd.Flags().StringVar(&c.backupDir, "backup-dir", "", "path at which QUARTET_BACKUP_DIR is mounted")
+	cmd.Flags().StringVar(&c.oldBackupDir, "old-backup-dir", "", "only prepare --backup-dir, with a copy of the backup in this directory")
 	cmd.Flags().StringVar(&c.prefix, "prefix", "", "prefix of the profiles' names")
 	cmd.Flags().BoolVar(&c.members, "members", false, "check for the profiles compact and single")
 	cmd.Flags().StringVar(&c.statusFile, "status-file", "", "the backup's status file, which is created if a setting asks for a backup")
@@ -107,6 +109,9 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	c.warnings = cmd.ErrOrStderr()
 	if c.forget {
 		return os.Remove(c.statusFile)
+	}
+	if c.oldBackupDir != "" {
+		return c.prepareBackupDir()
 	}
 	if c.members { // the service "check" has done the rest
 		// A member's container gets the password under another name, and the member would refuse these.

@@ -20,7 +20,7 @@ import (
 func TestKeptCluster(t *testing.T) {
 	tier.Compose.Require(t)
 	c := newComposed(t)
-	c.run("deploy/docker/build.sh", c.image)
+	c.copyClone()
 	backup, restore := c.blocks("Compact and back up"), c.blocks("Restore")
 	c.shell(backup[0])
 	c.waitHealthy("backup")
@@ -38,9 +38,10 @@ func TestKeptCluster(t *testing.T) {
 	c.requireValue("in the snapshot")
 	c.shell(strings.Replace(restore[0], "--from", "--chain 1 --from", 1))
 	c.requireValue("in the backup")
-	c.compose("down")
-	for _, volume := range []string{"store-1", "store-2", "store-3", "consensus-1", "consensus-2", "consensus-3"} {
-		c.docker("volume", "rm", c.name+"_"+volume)
+	c.shell(c.blocks("Stop")[1])
+	refusal := c.shell("! make compose")
+	if !strings.Contains(refusal, "quartet-restore backup restore --from /data/backups") {
+		t.Fatalf("a start beside the backup of a deleted cluster printed:\n%s", refusal)
 	}
 	c.shell(strings.Replace(restore[0], "--from", "--chain 1 --from", 1))
 	c.requireValue("in the backup")
@@ -71,7 +72,7 @@ func TestPlannedRestoreKeepsUsers(t *testing.T) {
 	tier.Compose.Require(t)
 	tier.Long.Require(t)
 	c := newComposed(t)
-	c.run("deploy/docker/build.sh", c.image)
+	c.copyClone()
 	c.set("COMPOSE_PROFILES", "backup")
 	c.follow(c.blocks("Enable auth")[0])
 	c.follow("etcdctl user add shop:revoked")

@@ -116,6 +116,7 @@ func TestMakeCompose(t *testing.T) {
 func (c *composed) copyClone() {
 	c.run("sh", "-ec", `git ls-files --cached --others --exclude-standard | tar -c --ignore-failed-read -T - | tar -x -C "$0"`, c.dir)
 	c.root = c.dir
+	c.reclaim(c.dir) // for the default backup
 	c.set("QUARTET_ENV_FILE", "")
 }
 

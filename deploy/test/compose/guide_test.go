@@ -217,6 +217,7 @@ func TestApplication(t *testing.T) {
 		flags := c.program[slices.Index(c.program, "--project-name"):]
 		c.run("env", slices.Concat([]string{"--chdir", directory, root + "/deploy/docker/" + name}, args, flags)...)
 	}
+	c.set("QUARTET_BACKUP_DIR", "quartet-backups") // the default directory would be the developer's
 	c.compose("--profile", "quartet-backup", "up", "--detach", "--scale", "app=0")
 	t.Cleanup(func() { c.program = append(c.program, "--profile", "quartet-backup") })
 	c.waitHealthy("quartet-backup")

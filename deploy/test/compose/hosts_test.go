@@ -78,18 +78,18 @@ func TestOneServiceBuildsTheImage(t *testing.T) {
 }
 
 // TestMountsUnderSELinux checks that each container may read the paths of the host that it mounts by default. The option z
-// relabels a whole tree, so it is only for the monitoring files, and never for a directory of the user.
+// relabels a whole tree, so it is only for the monitoring files and the default backup, and never for a directory of the user.
 func TestMountsUnderSELinux(t *testing.T) {
 	for _, path := range composeFiles {
 		for name, service := range readServices(t, path) {
 			needsExemption := false
 			for _, volume := range service.Volumes {
 				options := strings.Split(volume[strings.LastIndex(volume, ":")+1:], ",")
-				monitoring := strings.HasPrefix(volume, "./deploy/monitoring/")
-				if slices.Contains(options, "z") != monitoring || slices.Contains(options, "Z") {
-					t.Errorf("%s: %s mounts %s, but exactly the monitoring files must get the shared label z", path, name, volume)
+				own := strings.HasPrefix(volume, "./deploy/monitoring/") || strings.Contains(volume, "compose-backups:")
+				if slices.Contains(options, "z") != own || slices.Contains(options, "Z") {
+					t.Errorf("%s: %s mounts %s, but exactly Quartet's own paths must get the shared label z", path, name, volume)
 				}
-				needsExemption = needsExemption || (!monitoring && (strings.HasPrefix(volume, ".") || strings.HasPrefix(volume, "${PWD")))
+				needsExemption = needsExemption || (!own && (strings.HasPrefix(volume, ".") || strings.HasPrefix(volume, "${PWD")))
 			}
 			if slices.Contains(service.SecurityOpt, "label=disable") != needsExemption {
 				t.Errorf("%s: %s has %q, but exactly the services that mount the project need label=disable", path, name, service.SecurityOpt)

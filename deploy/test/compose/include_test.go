@@ -141,6 +141,8 @@ func (r renamer) visit(node *yaml.Node, key string) {
 	case node.Kind == yaml.AliasNode:
 	case node.Value == ".:/clone:ro":
 		node.Value = "../..:/clone:ro"
+	case strings.Contains(node.Value, "./compose-backups"):
+		node.Value = strings.Replace(node.Value, "./", "../../quartet-", 1)
 	case isName && strings.HasPrefix(node.Value, "${"):
 		variable, name, _ := strings.Cut(node.Value, ":-")
 		node.Value = variable + ":-" + prefixed(name)

@@ -90,12 +90,18 @@ func (c *composed) audit() {
 
 // backupDirectory returns a path for the backup, and the prefix of a command that needs root.
 func (c *composed) backupDirectory() (string, string) {
-	dir, sudo := filepath.Join(c.dir, "backups"), "sudo "
+	dir := filepath.Join(c.dir, "backups")
+	return dir, c.reclaim(dir)
+}
+
+// reclaim gives the test's user the containers' files in dir after the test. It returns the prefix of a command that needs root.
+func (c *composed) reclaim(dir string) string {
+	sudo := "sudo "
 	if os.Getuid() == 0 {
 		sudo = ""
 	}
 	c.t.Cleanup(func() { _ = exec.Command("sh", "-c", sudo+`chown -R "$0" "$1"`, fmt.Sprint(os.Getuid()), dir).Run() })
-	return dir, sudo
+	return sudo
 }
 
 // backUpToDirectory also undoes a prefix, runs the doctor, and stops the cluster without a loss.

@@ -77,6 +77,7 @@ func startSoaked(t *testing.T) *soaked {
 	s.set("QUARTET_ROOT_PASSWORD", rootPassword)
 	s.set("QUARTET_AUTO_COMPACTION_RETENTION", historyRetention)
 	s.set("COMPOSE_PROFILES", "backup")
+	s.set("QUARTET_BACKUP_DIR", "backups") // the default directory would be the developer's
 	s.shell(s.blocks("Enable TLS")[0])
 	s.waitHealthy("backup")
 	var err error
