@@ -292,17 +292,19 @@ func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info Lo
 	if info.LastTerm, err = l.Term(last); err != nil {
 		return info, err
 	}
-	err = eachPayload(l, 0, func(payload []byte) error {
-		info.Payloads++
-		info.DataLength += uint64(len(payload))
+	err = eachEntry(l, 0, func(e *consensuspb.Entry) error {
+		if len(e.Payload) > 0 {
+			info.Payloads++
+		}
+		info.DataLength += uint64(len(e.Payload))
 		return nil
 	})
 	return info, err
 }
 
-// ReadLogAfterStore calls each with the payload of every entry that the member's store has yet to apply. The member
+// ReadLogAfterStore calls each with every entry after the position of the member's store, committed or not. The member
 // must be stopped. The error wraps ErrIncomplete if the log no longer has all these entries.
-func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, each func(payload []byte) error) (err error) {
+func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, each func(*consensuspb.Entry) error) (err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
 		return err
@@ -314,27 +316,28 @@ func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slo
 	}
 	f, err := compareStore(&node.DiskStorage{Log: l, ID: id}, store)
 	switch {
-	case err != nil:
+	case err != nil, f == storeAhead: // a store follows other members once its consensusd has stopped
 		return err
 	case f == gap:
 		return ErrIncomplete
 	case f != logContinues:
 		return errors.New("the log does not continue the store")
 	}
-	return eachPayload(l, store.GetAfter().GetIndex(), each)
+	return eachEntry(l, store.GetAfter().GetIndex(), each)
 }
 
-// ReadLog calls each with the payload of every retained entry after an index. The member must be stopped.
+// ReadLog calls each with the payload, which may be empty, of every retained entry after an index. The member must be stopped.
 func ReadLog(dataDir string, after uint64, log *slog.Logger, each func(payload []byte) error) (err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Close()) }()
-	return eachPayload(l, after, each)
+	return eachEntry(l, after, func(e *consensuspb.Entry) error { return each(e.Payload) })
 }
 
-func eachPayload(l *raftlog.Log, after uint64, each func(payload []byte) error) error {
+// eachEntry calls each with every entry after an index, in the form in which a store receives it.
+func eachEntry(l *raftlog.Log, after uint64, each func(*consensuspb.Entry) error) error {
 	first, _ := l.FirstIndex() // neither call can fail
 	last, _ := l.LastIndex()
 	for next := max(first, after+1); next <= last; {
@@ -344,10 +347,12 @@ func eachPayload(l *raftlog.Log, after uint64, each func(payload []byte) error) 
 		}
 		for _, e := range entries {
 			next = e.GetIndex() + 1
-			if e.GetType() == raftpb.EntryNormal && len(e.Data) > 0 && deliver.LeadershipIn(e) == 0 {
-				if err := each(e.Data); err != nil {
-					return err
-				}
+			entry := &consensuspb.Entry{Index: e.GetIndex(), Term: e.GetTerm()}
+			if e.GetType() == raftpb.EntryNormal && deliver.LeadershipIn(e) == 0 {
+				entry.Payload = e.Data
+			}
+			if err := each(entry); err != nil {
+				return err
 			}
 		}
 	}

@@ -93,7 +93,7 @@ func BenchmarkImportSnapshot(b *testing.B) {
 	p.apply(b, i, int(p.keys))
 	finish(b, i, offline.FinishOptions{})
 	file := filepath.Join(b.TempDir(), "snapshot.db")
-	_, err := offline.SaveSnapshot(dir, stored.EngineBadger, file, discard, nil)
+	_, err := offline.SaveSnapshot(dir, stored.EngineBadger, file, nil, discard, nil)
 	noError(b, err)
 	for b.Loop() {
 		_, err := offline.Restore(offline.RestoreConfig{File: file, DataDir: b.TempDir(), Engine: stored.EngineBadger, Epoch: 2}, discard, nil)

@@ -143,7 +143,7 @@ func TestImportKeepsKeysHistoryAndLeases(t *testing.T) {
 
 			// The store and its own snapshot must both equal the source.
 			again := offline.RestoreConfig{File: filepath.Join(t.TempDir(), "saved.db"), DataDir: t.TempDir(), Engine: stored.EnginePebble, Epoch: 2}
-			_, err = offline.SaveSnapshot(dir, stored.EnginePebble, again.File, discard, nil)
+			_, err = offline.SaveSnapshot(dir, stored.EnginePebble, again.File, nil, discard, nil)
 			noError(t, err)
 			_, err = offline.Restore(again, discard, nil)
 			noError(t, err)

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/progress"
 	"github.com/quartet-kv/quartet/services/lib/settings"
@@ -72,19 +73,20 @@ func storeSnapshot() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "snapshot FILE",
 		Short: "Save a snapshot of a stopped store to a file",
-		Long: `Saves a snapshot in etcd's format from a member that can no longer be started. The command fails if
-the member's Raft log has writes that the store lacks, as it can after a kill. It also fails if that
-log cannot be read, or if the store was killed and no log is found.
+		Long: `Saves a snapshot in etcd's format from a stopped member. The snapshot includes the writes that are
+only in the member's Raft log, committed or not. They are applied to a temporary copy of the store
+beside FILE. The command fails if that log cannot be read, or if the store was killed and no log is found.
 With separate daemons, set --log-dir.`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var later []*consensuspb.Entry
 			if !acceptLoss {
-				if err := f.checkNothingLogged(); err != nil {
+				if later, err = f.loggedWrites(); err != nil {
 					return err
 				}
 			}
 			b := bar.New(cmd.ErrOrStderr())
-			info, err := offline.SaveSnapshot(f.dir, f.engine, args[0], daemon.NewLog("warn"), b.Report)
+			info, err := offline.SaveSnapshot(f.dir, f.engine, args[0], later, daemon.NewLog("warn"), b.Report)
 			b.Clear()
 			if err == nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s: %d keys at revision %d, index %d\n", args[0], info.Keys, info.Revision, info.Index)
@@ -94,7 +96,7 @@ With separate daemons, set --log-dir.`,
 	}
 	f.add(cmd, "engine")
 	f.addLogDir(cmd)
-	cmd.Flags().BoolVar(&acceptLoss, "accept-loss", false, "save the store even if it lacks acknowledged writes")
+	cmd.Flags().BoolVar(&acceptLoss, "accept-loss", false, "save the store without the Raft log, even if it lacks acknowledged writes")
 	return cmd
 }
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/install"
-	"github.com/quartet-kv/quartet/proto/logpb"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/stored/engine"
 	"github.com/quartet-kv/quartet/stored/offline"
@@ -31,49 +31,43 @@ func (f *storeFlags) findLog() (string, error) {
 	return dir, err
 }
 
-// checkNothingLogged returns an error if a copy of the store would lack writes that are in the member's Raft log. A log
+// loggedWrites returns the entries of the member's Raft log that the store lacks, or nil if none of them is a write. A log
 // that exists must be readable. A store that has stopped cleanly needs no log, but a killed store does.
-func (f *storeFlags) checkNothingLogged() error {
-	const remedy = "No snapshot was saved. To include the latest writes, start the member, let it catch up, and stop it cleanly; " +
-		"without a quorum, first run quartet member recover or quartet log repair. To save the store without these writes, add --accept-loss"
+func (f *storeFlags) loggedWrites() (entries []*consensuspb.Entry, err error) {
+	const remedy = "No snapshot was saved. Use another member, or run quartet log repair if the log is damaged and the quorum is lost. " +
+		"To save the store without the log's writes, add --accept-loss"
 	log := daemon.NewLog("warn")
 	store, err := offline.Position(f.dir, log)
 	switch {
 	case errors.Is(err, engine.ErrCorrupt), err == nil && store.After == nil:
-		return nil // the copy fails with its own explanation
+		return nil, nil // the copy fails with its own explanation
 	case err != nil:
-		return err
+		return nil, err
 	}
-	// A gateway revokes its lease when it stops, so a clean stop can leave that request in the log. A lease that
-	// stays in the snapshot expires after the restore.
-	killed := offline.Killed(f.dir, log)
-	var ignored []logpb.Command_Kind
-	if !killed {
-		ignored = []logpb.Command_Kind{logpb.Command_LEASE_REVOKE, logpb.Command_LEASE_EXPIRE, logpb.Command_LEASE_EXPIRE_V2}
-	}
-	logged := false
 	dir, err := f.findLog()
 	switch {
-	case err != nil && killed:
-		return fmt.Errorf("the store was killed and may lack its latest writes: %w. %s", err, remedy)
+	case err != nil && offline.Killed(f.dir, log):
+		return nil, fmt.Errorf("the store was killed and may lack its latest writes: %w. %s", err, remedy)
 	case err != nil && f.logDir != "":
-		return fmt.Errorf("check --log-dir: %w", err)
+		return nil, fmt.Errorf("check --log-dir: %w", err)
 	case err != nil:
-		return nil
+		return nil, nil
 	}
-	err = consensusd.ReadLogAfterStore(dir, store, log, func(payload []byte) error {
-		lines, err := describeBatch(payload, ignored...)
+	logged := false
+	err = consensusd.ReadLogAfterStore(dir, store, log, func(e *consensuspb.Entry) error {
+		entries = append(entries, e)
+		lines, err := describeBatch(e.Payload)
 		logged = logged || len(lines) > 0
 		return err
 	})
 	switch {
-	case logged:
-		return fmt.Errorf("the store lacks writes that are in the Raft log in %s. %s", dir, remedy)
 	case errors.Is(err, consensusd.ErrIncomplete):
-		return fmt.Errorf("the store is older than the Raft log in %s, and cannot catch up from it. "+
+		return nil, fmt.Errorf("the store is older than the Raft log in %s, and cannot catch up from it. "+
 			"No snapshot was saved. Use the store of another member, or add --accept-loss to save this one", dir)
 	case err != nil:
-		return fmt.Errorf("the store may lack its latest writes, and the Raft log cannot be checked: %w. %s", err, remedy)
+		return nil, fmt.Errorf("the store may lack its latest writes, and the Raft log cannot be checked: %w. %s", err, remedy)
+	case !logged:
+		return nil, nil
 	}
-	return nil
+	return entries, nil
 }

@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -100,16 +99,13 @@ func listBatch(out io.Writer, payload []byte) error {
 	return err
 }
 
-// describeBatch names each change that the commands of a log entry may make, except for the ignored kinds.
-func describeBatch(payload []byte, ignored ...logpb.Command_Kind) (lines []string, err error) {
+// describeBatch names each change that the commands of a log entry may make.
+func describeBatch(payload []byte) (lines []string, err error) {
 	var batch logpb.Batch
 	if err := proto.Unmarshal(payload, &batch); err != nil {
 		return nil, err
 	}
 	for _, c := range batch.Commands {
-		if slices.Contains(ignored, c.Kind) {
-			continue
-		}
 		changes, err := commands.Describe(c.Kind, c.Body)
 		if err != nil {
 			return lines, err

@@ -49,7 +49,7 @@ func TestToolsUseARegisteredEngine(t *testing.T) {
 	}
 	expect(offline.Verify(c.DataDir, "", log, nil))
 	expect(offline.Rebuild(c.DataDir, "", log, nil))
-	expect(offline.SaveSnapshot(c.DataDir, "", c.File, log, nil))
+	expect(offline.SaveSnapshot(c.DataDir, "", c.File, nil, log, nil))
 	expect(offline.Convert(c.DataDir, "", stored.EnginePebble, log, nil))
 	expect(offline.Convert(c.DataDir, "", c.Engine, log, nil))
 	expect(offline.Verify(c.DataDir, c.Engine, log, nil))

@@ -58,7 +58,7 @@ func (o *Backup) ToSnapshot(ctx context.Context, plan *backup.Plan, file string)
 	result, _, err := o.writeStore(ctx, plan, store, temp)
 	if err == nil {
 		o.recordBump(ctx, plan, &result)
-		_, err = offline.SaveSnapshot(store, "", file, daemon.NewLog("warn"), o.Progress)
+		_, err = offline.SaveSnapshot(store, "", file, nil, daemon.NewLog("warn"), o.Progress)
 	}
 	return result, err
 }

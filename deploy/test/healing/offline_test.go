@@ -47,12 +47,12 @@ func TestStoreSnapshotOmitsNoLoggedWrite(t *testing.T) {
 		f.requireOutput(fails, want, append([]string{"store", "snapshot", file}, flags...)...)
 		f.must(expect(fails == (os.Remove(file) != nil), "with %v, the file does not match the result", flags))
 	}
-	snapshot(true, "lacks writes that are in the Raft log", "--data-dir", store)
-	snapshot(false, "saved", "--data-dir", store, "--accept-loss")
+	snapshot(false, "at revision 4,", "--data-dir", store)
+	snapshot(false, "at revision 3,", "--data-dir", store, "--accept-loss") // the store has not changed
 
 	f.must(os.Rename(store, separate))
 	snapshot(true, "set --log-dir", "--data-dir", separate)
-	snapshot(true, "add --accept-loss", "--data-dir", separate, "--log-dir", m.path("consensus"))
+	snapshot(false, "at revision 4,", "--data-dir", separate, "--log-dir", m.path("consensus"))
 	f.requireOutput(false, `logged put "key"`, "store", "salvage", file+".salvaged", "--data-dir", separate, "--log-dir", m.path("consensus"))
 	f.must(os.Rename(separate, store))
 
