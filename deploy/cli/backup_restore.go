@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -128,16 +127,15 @@ func (o *backupRestoreOptions) validate(fs *pflag.FlagSet) (err error) {
 
 // run restores a point into data directories, or into the snapshot file of --output.
 func (o *backupRestoreOptions) run(ctx context.Context, fs *pflag.FlagSet, out, messages io.Writer) error {
-	invalid := o.validate(fs)
-	if invalid == nil && o.from == "" {
-		_, invalid = openBackup("--from", o.from)
+	err := o.validate(fs)
+	if err == nil && o.from == "" {
+		_, err = openBackup("--from", o.from)
 	}
-	// An invalid command line reserves only a directory that it names.
-	if invalid != nil && !slices.ContainsFunc([]string{"data-dir", "store-dir", "name"}, fs.Changed) {
-		return invalid
+	if err != nil {
+		return err
 	}
 	dirs, targets, err := o.resolve(fs)
-	if err = cmp.Or(invalid, err); err != nil {
+	if err != nil {
 		return err
 	}
 	if o.Seed != nil && len(o.Seed.Members) > 1 && o.point.Revision == 0 && o.point.Time.IsZero() {

@@ -19,11 +19,10 @@ func TestBackupRefusesBadInputAndWritesNoData(t *testing.T) {
 	// A failed restore leaves an empty work directory, which keeps a member from starting empty.
 	reserved := map[string]string{
 		"restore --from full": "quartet-data", "restore --from b --identity-file x": "quartet-data",
-		"restore --from b" + members: "a.etcd", "restore --data-dir d": "d",
+		"restore --from b" + members: "a.etcd",
 	}
 	for line, want := range map[string]string{
 		"restore":                            "--from is required",
-		"restore --data-dir d":               "--from is required",
 		"run":                                "--to is required",
 		"run --to ftp://x":                   "--to: ",
 		"run --to b --flush-interval 0":      "--flush-interval",

@@ -54,6 +54,11 @@ func Main() {
 	if _, logged := errors.AsType[daemon.LoggedError](err); err != nil && !logged {
 		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, settings.WithoutPassword(err)).Error()))
 	}
+	if err != nil {
+		if err := reserveNamedDirectories(cmd, args); err != nil {
+			fmt.Fprintf(os.Stderr, "%s: a server may start empty: %s\n", root.Name(), err)
+		}
+	}
 	os.Exit(exitCode(cmd, err))
 }
 

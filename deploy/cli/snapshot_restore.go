@@ -177,11 +177,18 @@ func (o *restoreOptions) targets(fs *pflag.FlagSet) (dirs []string, targets []in
 	return dirs, targets
 }
 
-// validate checks the flags that select the directories.
-func (o *restoreOptions) validate(fs *pflag.FlagSet) error {
+// validate checks the flags that select the directories, and that no flag has taken the next flag as its value.
+func (o *restoreOptions) validate(fs *pflag.FlagSet) (err error) {
+	fs.Visit(func(f *pflag.Flag) {
+		if strings.HasPrefix(strings.TrimPrefix(f.Value.String(), "["), "--") { // a list begins with a bracket
+			err = fmt.Errorf("--%s needs a value, but another flag follows it", f.Name)
+		}
+	})
 	daemonDirs := slices.Concat(o.storeDirs, o.logDirs)
 	hasMembership := slices.ContainsFunc(membershipFlags, fs.Changed)
 	switch {
+	case err != nil:
+		return err
 	case hasMembership && o.members > 0:
 		return errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
 	case len(daemonDirs) > 0 && (hasMembership || fs.Changed("members") || fs.Changed("data-dir")):

@@ -10,6 +10,7 @@ import (
 func TestRestoreChecksTheDaemonsDirectories(t *testing.T) {
 	for args, want := range map[string]string{
 		"--store-dir=a --consensus-dir=ab":                  "",
+		"--name --data-dir=a":                               "needs a value",
 		"--store-dir=a":                                     "one --consensus-dir for each",
 		"--consensus-dir=a":                                 "one --consensus-dir for each",
 		"--store-dir=a --store-dir=b --consensus-dir=c":     "one --consensus-dir for each",

@@ -17,12 +17,17 @@ func TestNoMemberStartsEmptyAfterAFailedRestore(t *testing.T) {
 	placeholder := filepath.Join(inputs, "placeholder")
 	noError(t, os.WriteFile(placeholder, []byte(datadir.Placeholder), 0o600))
 	for name, args := range map[string][]string{
-		"missing file":     {"snapshot", "restore", filepath.Join(inputs, "missing")},
-		"no checksum":      {"snapshot", "restore", good},
-		"placeholder":      {"snapshot", "restore", placeholder},
-		"wrong membership": {"snapshot", "restore", good, "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
-		"empty backup":     {"backup", "restore", "--from", t.TempDir()},
-		"migration":        {"migrate", "--from-endpoints=127.0.0.1:1", "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
+		"missing file":         {"snapshot", "restore", filepath.Join(inputs, "missing")},
+		"no checksum":          {"snapshot", "restore", good},
+		"placeholder":          {"snapshot", "restore", placeholder},
+		"wrong membership":     {"snapshot", "restore", good, "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
+		"no file":              {"snapshot", "restore"},
+		"no revision":          {"backup", "restore", "--from", inputs, "--to-revision"},
+		"no location":          {"backup", "restore"},
+		"unknown flag":         {"backup", "restore", "--unknown"},
+		"migration, no source": {"migrate", "--from-endpoints"},
+		"empty backup":         {"backup", "restore", "--from", t.TempDir()},
+		"migration":            {"migrate", "--from-endpoints=127.0.0.1:1", "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
@@ -35,7 +40,7 @@ func TestNoMemberStartsEmptyAfterAFailedRestore(t *testing.T) {
 			if out := refusedUnchanged(t, dir, member); !strings.Contains(out, "move "+marks[0]+" away") {
 				t.Errorf("the refusal does not say how to start empty: %s", out)
 			}
-			if name == "migration" {
+			if args[0] == "migrate" {
 				noError(t, os.Remove(marks[0]))
 			} else {
 				run(t, quartet, "snapshot", "restore", good, "--skip-hash-check", "--data-dir", dir)
@@ -55,6 +60,15 @@ func TestFailedRestoreBlocksOnlyDirectoriesThatWouldStartEmpty(t *testing.T) {
 		{"store/ consensus/", "--data-dir=DIR", "store consensus"},
 		{"", "--data-dir=DIR --members=2", "m1 m2"},
 		{"", "--store-dir=DIR/s --consensus-dir=DIR/c", "s c"},
+		{"", "--members --data-dir DIR", "m1"},
+		{"", "extra --members=-1 --data-dir DIR", "m1"},
+		{"", "--unknown --members 2 --data-dir DIR", "m1 m2"},
+		{"", "--store-dir DIR/s --consensus-dir", "s"},
+		{"", "--bump-revision --store-dir=DIR/s --consensus-dir=DIR/c", "s c"},
+		{"", "extra --data-dir=DIR/s --data-dir=DIR/c", "s c"},
+		{"", "--initial-cluster-token --data-dir=DIR", "."},
+		{"", "--unknown --data-dir=DIR --help", ""},
+		{"consensus/BEGUN", "--bump-revision --data-dir=DIR", ""},
 		{"consensus/BEGUN", "--data-dir=DIR", ""},
 		{"member/snap/db", "--data-dir=DIR", ""},
 		{"m2/consensus/BEGUN", "--data-dir=DIR --members=2", ""},
