@@ -33,7 +33,7 @@ func installConfig(c etcdflags.Config, o Options) install.Config {
 		layout.Databases = nil
 	}
 	return install.Config{
-		FS: filesys.OS(), Layout: layout, SelfHeal: c.Consensus.SelfHeal, Backup: o.Backup != nil, WALDir: c.WALDir,
+		FS: filesys.OS(), Layout: layout, SelfHeal: c.Consensus.SelfHeal, Joins: c.Existing, Backup: o.Backup != nil, WALDir: c.WALDir,
 		Etcd: etcddir.Config{DataDir: c.DataDir, WALDir: c.EtcdWALDir(), LearnersMax: c.Consensus.LearnersMax, ElectionTimeout: c.Consensus.ElectionTimeout},
 	}
 }
@@ -46,8 +46,12 @@ func adviseEngine(err error, c etcdflags.Config) error {
 	return datadir.AdviseRestore(err, "", "--engine", c.Store.Engine)
 }
 
-// followPlan imports or records etcd's files, and places the Raft log.
+// followPlan records the placeholder, imports or records etcd's files, and places the Raft log.
 func followPlan(ctx context.Context, plan install.Plan, c etcdflags.Config, peers *peerNetwork, log *slog.Logger) (err error) {
+	err = plan.RecordPlaceholder()
+	if err != nil {
+		return err
+	}
 	if plan.Action == install.Import {
 		network := etcdimport.Network{Connect: peers.connect, Listen: peers.listeners}
 		err = etcdimport.Run(ctx, plan, etcdimport.Config{Engine: c.Store.Engine, ForceNewCluster: c.ForceNew, Network: network}, log)
@@ -69,12 +73,12 @@ func dryRun(c etcdflags.Config, o Options) (install.Action, error) {
 	return plan.Action, adviseEngine(err, c)
 }
 
-// updatePlaceholder makes member/snap/db show start scripts whether the directory holds a log or a store. The member
-// does not need the file, so a failure, for example on a full disk, does not stop it.
+// updatePlaceholder makes member/snap/db show start scripts whether the directory holds a log or a store, and outdates
+// the copies of "member". The member needs neither, so a failure, for example on a full disk, does not stop it.
 func updatePlaceholder(dataDir string, log *slog.Logger) {
 	used, err := MemberDirLayout().Used(dataDir)
 	if used {
-		err = install.WritePlaceholder(filesys.OS(), dataDir)
+		err = errors.Join(install.WritePlaceholder(filesys.OS(), dataDir), install.RenewPlaceholderID(filesys.OS(), dataDir))
 	} else if err == nil {
 		err = install.RemovePlaceholder(filesys.OS(), dataDir)
 	}

@@ -32,6 +32,7 @@ func moveEtcdFiles(ctx context.Context, plan install.Plan, members *cluster.Dire
 			"remove the cause and restart the member", "dir", plan.Config.Etcd.MemberDir(), "err", err)
 		return
 	}
+	updatePlaceholder(plan.Config.Etcd.DataDir, log)
 	log.Info("moved etcd's outdated files aside; back up with quartet snapshot save", "to", dir)
 }
 

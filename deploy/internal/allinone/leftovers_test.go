@@ -11,8 +11,9 @@ import (
 
 func TestLeftoversPreventAnEmptyCluster(t *testing.T) {
 	for entry, want := range map[string]string{
-		"restore.tmp":     "unfinished restore",
-		"etcd.original-1": "without the writes since the import",
+		"placeholder.found": "is not a backup",
+		"restore.tmp":       "unfinished restore",
+		"etcd.original-1":   "without the writes since the import",
 	} {
 		m := &member{Config: etcdflags.Config{DataDir: t.TempDir()}}
 		if m.backup() != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/dial"
+	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/services/lib/inproc"
 )
 
@@ -71,6 +72,7 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	network.dialer.SetLocal(local)
 	daemons.Register(peer)
 	run := func(ctx context.Context) error {
+		defer install.RenewPlaceholderID(filesys.OS(), c.DataDir) //nolint:errcheck // the previous ID stays valid
 		defer network.close()
 		defer peer.Stop()
 		if plan.HasEtcdFiles() {

@@ -105,7 +105,10 @@ func (l leftovers) check() error {
 		return fmt.Errorf(outdated, l.etcd.MemberDir(), "")
 	}
 	if dir := install.Original(l.etcd.DataDir); dir != "" {
-		return fmt.Errorf(outdated+". To start empty, move that directory away", dir, "copy etcd's files back, ")
+		return fmt.Errorf(outdated+". To start empty, use an empty data directory", dir, "copy etcd's files back, ")
+	}
+	if _, err := os.Lstat(filepath.Join(l.etcd.DataDir, install.MissingMarker)); err == nil {
+		return install.MissingDataError(l.etcd.DataDir)
 	}
 	dir := install.Background.In(l.etcd.DataDir)
 	if _, err := os.Lstat(dir); err == nil {

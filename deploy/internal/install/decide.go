@@ -31,6 +31,10 @@ type State struct {
 	Restored bool
 	// Original is the directory to which an earlier start has moved etcd's files, or "".
 	Original string
+	// Missing reports that a placeholder was found without data, and that the member has had no log since.
+	Missing bool
+	// PutBack reports that "member" was replaced after the member had written its placeholder.
+	PutBack bool
 }
 
 // Action is what a start does with the data directory.
@@ -67,6 +71,8 @@ func Decide(s State, c Config) (Action, error) {
 			"To start without them, move %s away", s.EtcdErr, c.Etcd.MemberDir())
 	case s.LogDisk != nil && !s.Restored:
 		return "", s.LogDisk
+	case s.Missing && s.Foreign == nil && !s.WAL && !c.Joins && !c.SelfHeal:
+		return "", MissingDataError(dir)
 	case s.Used && !r.pending():
 		return decideRestart(s, c)
 	case s.WAL && c.SelfHeal && s.mayBeOutdated():
@@ -88,19 +94,23 @@ func Decide(s State, c Config) (Action, error) {
 	return Open, nil
 }
 
-// decideRestart chooses between the member's own data and etcd's files.
+// decideRestart chooses between the member's own data and the directory "member". It refuses if an operator may expect either.
 func decideRestart(s State, c Config) (Action, error) {
 	switch {
+	case s.PutBack && s.EtcdErr == nil && s.Etcd.Transaction == 0:
+		return "", fmt.Errorf("%s was replaced by a copy, which holds only the placeholder and restores nothing; the data is in %s and %s. "+
+			"To keep that data, move the copy away. To return to an earlier state, restore a snapshot or a copy of the whole data directory",
+			c.Etcd.MemberDir(), c.path(LogDir), c.path(StoreDir))
 	case s.EtcdErr != nil || s.Etcd.Transaction == 0: // the member does not need etcd's files
 		return Open, nil
 	case s.Record.Record == nil: // release 0.1.0 bootstrapped beside etcd's files, and clients may have written since
 		return Open, nil
 	case s.Restored:
 		return Import, nil
-	case s.Etcd.Transaction == s.Record.Transaction:
+	case s.Etcd.Transaction == s.Record.Transaction && !s.PutBack:
 		return Open, nil
 	}
-	return "", fmt.Errorf("etcd or one of its tools has changed %s since Quartet last ran, so each may hold writes that the other lacks. "+
+	return "", fmt.Errorf("etcd, one of its tools or a copy has changed %s since Quartet last ran, so each may hold writes that the other lacks. "+
 		"To keep Quartet's data, move that directory away. To import etcd's data, move %s and %s away on every member",
 		c.Etcd.MemberDir(), c.path(LogDir), c.path(StoreDir))
 }

@@ -1,7 +1,11 @@
 package install
 
 import (
+	"bytes"
+	"crypto/rand"
 	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/quartet-kv/quartet/services/lib/datadir"
@@ -32,4 +36,49 @@ func RemovePlaceholder(fs filesys.FS, dataDir string) error {
 	}
 	temp := filepath.Join(dataDir, datadir.PlaceholderTemp)
 	return errors.Join(fs.RemoveAll(temp), durable.RenameIn(fs, filepath.Join(dataDir, "member"), temp), fs.RemoveAll(temp))
+}
+
+// RenewPlaceholderID outdates all earlier copies of "member", unless one is in place. "member" is written first and
+// keeps the previous ID too, so it matches the data directory after a crash.
+func RenewPlaceholderID(fs filesys.FS, dataDir string) error {
+	if !datadir.IsPlaceholder(filepath.Join(dataDir, "member", "snap", "db")) || isPutBack(dataDir) {
+		return nil
+	}
+	id := []byte(rand.Text())
+	path := filepath.Join(dataDir, datadir.PlaceholderID)
+	previous, _ := os.ReadFile(path) // a start removes the file
+	err := filesys.ReplaceFile(fs, filepath.Join(dataDir, "member", datadir.PlaceholderID), append(previous, id...))
+	if err != nil {
+		return err
+	}
+	return filesys.ReplaceFile(fs, path, id)
+}
+
+// isPutBack reports whether etcd's files or a copy of "member" have replaced the placeholder with the latest ID.
+func isPutBack(dataDir string) bool {
+	db := filepath.Join(dataDir, "member", "snap", "db")
+	latest, err := os.ReadFile(filepath.Join(dataDir, datadir.PlaceholderID))
+	ids, _ := os.ReadFile(filepath.Join(dataDir, "member", datadir.PlaceholderID)) // older copies lack the file
+	return err == nil && !missing(db) && !(datadir.IsPlaceholder(db) && bytes.Contains(ids, latest))
+}
+
+// MissingMarker preserves the evidence of a placeholder without data while the member waits to join. The placeholder
+// cannot, because start scripts must see an empty directory, and because a new member that waits has a placeholder too.
+const MissingMarker = "placeholder.found"
+
+// MissingDataError is the reason why a member with State.Missing forms no cluster.
+func MissingDataError(dataDir string) error {
+	return fmt.Errorf("%s lacks the member's data, and the placeholder member/snap/db has shown that there was some. "+
+		"A copy of member is not a backup: the data is in the directories consensus and store of the original data directory. "+
+		"Put that whole directory back, restore a snapshot, or join a running cluster. To start empty, use an empty data directory", dataDir)
+}
+
+// RecordPlaceholder accepts the present directory "member", and creates the MissingMarker if the data is missing.
+func (p Plan) RecordPlaceholder() error {
+	c := p.Config
+	err := c.FS.RemoveAll(c.path(datadir.PlaceholderID))
+	if err != nil || !p.State.Missing {
+		return err
+	}
+	return filesys.ReplaceFile(c.FS, c.path(MissingMarker), nil)
 }

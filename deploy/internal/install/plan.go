@@ -18,6 +18,8 @@ type Config struct {
 	Layout datadir.Layout
 	// SelfHeal reports that the member can get its data from its peers. It then never imports the same files twice.
 	SelfHeal bool
+	// Joins reports that the member never forms a cluster.
+	Joins bool
 	// Backup reports that the member can repeat a Background restore.
 	Backup bool
 	// WALDir is --wal-dir, or empty.
@@ -55,6 +57,9 @@ func Inspect(c Config) (s State, err error) {
 	}
 	s.Foreign, s.WAL = c.Layout.Check(dir), c.Etcd.HasWAL()
 	s.Original = Original(dir)
+	hadData := !s.Used && datadir.HasPlaceholder(dir) || !missing(c.path(MissingMarker))
+	s.Missing = hadData && !hasLogFiles(c.path(LogDir)) && !c.logAtTarget()
+	s.PutBack = isPutBack(dir)
 	s.Record, s.RecordErr = ReadRecord(dir)
 	s.Etcd, s.EtcdErr = etcddir.ReadFingerprint(c.Etcd)
 	// Reading the WAL takes time, so it needs a sign of a restore.

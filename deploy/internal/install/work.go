@@ -169,7 +169,7 @@ func (w *Work) Commit() error {
 		}
 	}
 	if w.kind.isCommand() { // a member writes its own placeholder
-		if err := WritePlaceholder(w.fs, w.dataDir); err != nil {
+		if err := errors.Join(w.fs.RemoveAll(filepath.Join(w.dataDir, datadir.PlaceholderID)), WritePlaceholder(w.fs, w.dataDir)); err != nil {
 			return err
 		}
 	}

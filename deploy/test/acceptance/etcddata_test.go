@@ -172,6 +172,7 @@ func (s *swap) waitMoved(member string, known ...string) string {
 // moveBack returns the files of etcd that a stopped member has moved to dir.
 func (s *swap) moveBack(member, dir string) {
 	s.t.Helper()
+	s.must(os.RemoveAll(filepath.Join(s.DataDir(member), "placeholder.id"))) // as if the files had never moved
 	files := filepath.Join(s.DataDir(member), "member")
 	s.must(errors.Join(os.RemoveAll(files), os.Rename(filepath.Join(dir, "member"), files), os.Remove(dir)))
 }

@@ -42,7 +42,31 @@ func TestPlaceholderFollowsTheData(t *testing.T) {
 	}
 	start(t, dir, program, "snapshot", "restore", db, "--skip-hash-check").waitForOutput("holds no data")
 
-	remove("consensus", "store")
+	// A copy of the whole directory starts. A copy of "member" is refused, even one from the latest run.
+	refused := func(want string, more ...string) {
+		t.Helper()
+		s := start(t, dir, member(flags, more...)...)
+		s.waitForOutput(want)
+		s.kill()
+	}
+	whole, copied := filepath.Join(dir, "whole"), filepath.Join(dir, "member")
+	must(t, os.Rename(data, whole))
+	must(t, os.CopyFS(data, os.DirFS(whole)))
+	s = serve()
+	must(t, os.CopyFS(copied, os.DirFS(filepath.Join(data, "member"))))
+	stop(s)
+	remove("member")
+	must(t, os.Rename(copied, filepath.Join(data, "member")))
+	refused("restores nothing")
+
+	must(t, os.Rename(filepath.Join(data, "member"), copied))
+	stop(serve())
+	remove(".")
+	must(t, os.CopyFS(filepath.Join(data, "member"), os.DirFS(copied)))
+	for _, heal := range []string{"false", "true", "true", "false"} { // a member that waits creates an empty store
+		refused("is not a backup", "--self-heal="+heal)
+	}
+	remove(".")
 	stop(serve())
 
 	remove("member") // as in a directory of release 0.2.0

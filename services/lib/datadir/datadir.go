@@ -148,7 +148,7 @@ func Entries(dir string) ([]string, error) {
 	}
 	var names []string
 	for _, e := range entries {
-		placeholder := e.Name() == PlaceholderTemp || e.Name() == "member" && HasPlaceholder(dir)
+		placeholder := matches(e.Name(), PlaceholderTemp, "placeholder.*") || e.Name() == "member" && HasPlaceholder(dir)
 		if !placeholder && !matches(e.Name(), ignored...) {
 			names = append(names, e.Name())
 		}

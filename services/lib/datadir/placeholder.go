@@ -3,6 +3,7 @@ package datadir
 import (
 	"os"
 	"path/filepath"
+	"slices"
 )
 
 // Placeholder is the content of member/snap/db in a data directory without files of etcd. Start scripts take a
@@ -14,6 +15,9 @@ const Placeholder = "This file is a placeholder of Quartet for start scripts. It
 // PlaceholderTemp is the name of the placeholder's directory "member" while it is created or removed.
 const PlaceholderTemp = ".placeholder.tmp"
 
+// PlaceholderID is a file in "member" and in the data directory. A copy of "member" has an outdated one.
+const PlaceholderID = "placeholder.id"
+
 // IsPlaceholder reports whether the content of a file is Placeholder.
 func IsPlaceholder(path string) bool {
 	if info, err := os.Stat(path); err != nil || info.Size() != int64(len(Placeholder)) {
@@ -23,10 +27,13 @@ func IsPlaceholder(path string) bool {
 	return err == nil && string(content) == Placeholder
 }
 
-// HasPlaceholder reports whether the entry "member" of a data directory holds the placeholder and nothing else.
+// HasPlaceholder reports whether the entry "member" of a data directory holds the placeholder, and besides it at
+// most the PlaceholderID.
 func HasPlaceholder(dir string) bool {
 	for _, parent := range []string{"member", "member/snap"} {
-		if entries, err := os.ReadDir(filepath.Join(dir, parent)); err != nil || len(entries) != 1 {
+		entries, err := os.ReadDir(filepath.Join(dir, parent))
+		entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return matches(e.Name(), PlaceholderID+"*") })
+		if err != nil || len(entries) != 1 {
 			return false
 		}
 	}
