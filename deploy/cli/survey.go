@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -177,7 +176,7 @@ func loginWithoutWait(ctx context.Context, method string, req, reply any, conn *
 		return invoke(ctx, method, req, reply, conn, opts...)
 	}
 	err := invoke(ctx, method, req, reply, conn, append(opts, grpc.WaitForReady(false))...)
-	if conn.GetState() == connectivity.TransientFailure {
+	if err != nil && strings.Contains(err.Error(), "Error while dialing") { // gRPC reports the cause only as text
 		return withoutRetry(err)
 	}
 	return err
