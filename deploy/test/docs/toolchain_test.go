@@ -131,7 +131,12 @@ func toolchainProxy(t *testing.T, releases []string) string {
 	}
 	var list strings.Builder
 	for _, release := range releases {
-		fmt.Fprintf(&list, "v0.0.1-%s.linux-amd64\n", release)
+		version := "v0.0.1-" + release + ".linux-amd64"
+		fmt.Fprintln(&list, version)
+		err := os.WriteFile(filepath.Join(dir, version+".info"), fmt.Appendf(nil, `{"Version":%q}`, version), 0o600)
+		if err != nil {
+			t.Fatal(err)
+		}
 	}
 	if err := os.WriteFile(filepath.Join(dir, "list"), []byte(list.String()), 0o600); err != nil {
 		t.Fatal(err)
