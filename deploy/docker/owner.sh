@@ -56,7 +56,7 @@ require_restore() {
   directory=$(sed -n 's/^ *QUARTET_BACKUP_DIR: //p' <<<"$settings")
   : "${directory:=$(CDPATH= cd "$scripts/../.." && pwd)/${prefix}compose-backups}"
   [[ -e $directory/backups && $settings != *_URL:* && ! $(volumes | grep -E "^$prefix(tmp|consensus-1) ") ]] || return 0
-  fail "The project $project has no data, but $directory has the backup of an earlier cluster. Nothing was changed." \
+  fail "The project $project has no data, but $directory has the backup of another cluster. Nothing was changed." \
     "- To restore it, run this, and repeat the command: ${program[*]} run --rm -T quartet-restore backup restore --from /data/backups" \
-    '- To start empty, rename that directory, or set QUARTET_BACKUP_DIR to an empty one. Then repeat the command.'
+    '- To start empty, set QUARTET_BACKUP_DIR to an empty directory, or rename that one if no other project uses it. Then repeat the command.'
 }
