@@ -30,7 +30,7 @@ func checkDefaultEndpoint(cmd *cobra.Command, args []string) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "reading from %s: %s\n", defaultEndpoint, problem)
 		return nil
 	}
-	return errors.New("nothing was changed: " + problem)
+	return errors.New("nothing was done: " + problem)
 }
 
 // onlyShows reports whether cmd neither changes the cluster, nor saves a copy of it, nor decides a script's next step.

@@ -42,7 +42,7 @@ func TestChangeCheckOrCopyOfTheDefaultAddressStopsIfEtcdctlUsesAnother(t *testin
 			"keys export /a/", "snapshot save file", "backup run --to=dir",
 		} {
 			_, err := runUpToItsWork(t, line)
-			if err == nil || !strings.Contains(err.Error(), "nothing was changed: ETCDCTL_ENDPOINTS") || strings.Contains(err.Error(), "hush") {
+			if err == nil || !strings.Contains(err.Error(), "nothing was done: ETCDCTL_ENDPOINTS") || strings.Contains(err.Error(), "hush") {
 				t.Errorf("%s with %s: got %v, want a refusal that names the variable but not its value", line, etcdctl, err)
 			}
 		}

@@ -38,13 +38,6 @@ Keys that have a lease are left out. The first and the last line are comments, b
 		Args: cobra.MaximumNArgs(1),
 	}
 	flags := addClientFlags(cmd.Flags())
-	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		err := cmd.Root().PersistentPreRunE(cmd, args)
-		if err != nil { // an empty output would be a valid file
-			fmt.Fprintln(cmd.OutOrStdout(), keyfile.Incomplete)
-		}
-		return err
-	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var n undo.Exported
 		err := flags.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
@@ -57,7 +50,6 @@ Keys that have a lease are left out. The first and the last line are comments, b
 			err = errors.New("interrupted")
 		}
 		if err != nil {
-			fmt.Fprintln(cmd.OutOrStdout(), keyfile.Incomplete)
 			return err
 		}
 		noteLeased(cmd.ErrOrStderr(), int(n.Leased))
@@ -71,6 +63,14 @@ Keys that have a lease are left out. The first and the last line are comments, b
 		return nil
 	}
 	return cmd
+}
+
+// markFailedExport ends the output with a line that an import refuses, if the failed command is an export. Even an empty
+// output would otherwise be a valid file.
+func markFailedExport(cmd *cobra.Command) {
+	if cmd.CommandPath() == "quartet keys export" {
+		fmt.Fprintln(cmd.OutOrStdout(), keyfile.Incomplete)
+	}
 }
 
 func noteLeased(messages io.Writer, keys int) {

@@ -58,7 +58,7 @@ func TestKeysImportChangesNothing(t *testing.T) {
 }
 
 func TestFailedExportEndsWithARefusedLine(t *testing.T) {
-	for _, line := range []string{"quartet keys export --endpoints=", "quartet keys export --endpoints= --key=a --key=b"} {
+	for _, line := range []string{"quartet keys export --endpoints=", "quartet keys export --key=a --key=b", "quartet keys export --unknown"} {
 		status, out := execute(t.Context(), strings.Fields(line)...)
 		if status != 1 || !strings.HasPrefix(out, keyfile.Incomplete+"\n") {
 			t.Errorf("%s: got %d and %q", line, status, out)

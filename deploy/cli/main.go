@@ -55,7 +55,8 @@ func Main() {
 		fmt.Fprintf(os.Stderr, "%s: %s\n", root.Name(), keytext.HidePasswords(withHint(cmd, args, settings.WithoutPassword(err)).Error()))
 	}
 	if err != nil {
-		if err := reserveNamedDirectories(cmd, args); err != nil {
+		markFailedExport(cmd)
+		if err := reserveAfterFailure(cmd, args); err != nil {
 			fmt.Fprintf(os.Stderr, "%s: a server may start empty: %s\n", root.Name(), err)
 		}
 	}

@@ -24,6 +24,9 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/settings"
 )
 
+// defaultRestoreDir is also the default directory of "quartet up".
+const defaultRestoreDir = "quartet-data"
+
 // membershipFlags make a restore write the membership into the data directory.
 var membershipFlags = []string{"name", "initial-cluster", "initial-cluster-token", "initial-advertise-peer-urls"}
 
@@ -77,7 +80,7 @@ or move the directory's entry restore.unfinished away.`,
 
 func (o *restoreOptions) addFlags(fs *pflag.FlagSet) {
 	o.Options = restore.DefaultOptions()
-	fs.StringVar(&o.dir, "data-dir", "quartet-data", "data directory to create; with --name, the default is <name>.etcd")
+	fs.StringVar(&o.dir, "data-dir", defaultRestoreDir, "data directory to create; with --name, the default is <name>.etcd")
 	fs.IntVar(&o.members, "members", 0, `number of member directories to create for "quartet up"; 0 creates the directory of one member`)
 	fs.StringArrayVar(&o.storeDirs, "store-dir", nil, "data directory of a separate stored to fill, in place of --data-dir; can be repeated")
 	fs.StringArrayVar(&o.logDirs, "consensus-dir", nil, "data directory of a separate consensusd to fill, in place of --data-dir; can be repeated")
@@ -136,6 +139,9 @@ func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []in
 	if !fs.Changed("output") {
 		err = install.Reserve(filesys.OS(), install.Restore, allinone.MemberDirLayout(), targets...)
 	}
+	if err == nil && o.members > 0 {
+		_ = os.Remove(install.Restore.In(o.dir)) // a failed command may have left this empty directory; see reserveAfterFailure
+	}
 	o.BumpGiven = fs.Changed("bump-revision")
 	switch {
 	case err != nil:
@@ -153,12 +159,7 @@ func (o *restoreOptions) resolve(fs *pflag.FlagSet) (dirs []string, targets []in
 
 // targets returns the directories that the user has named, and their targets.
 func (o *restoreOptions) targets(fs *pflag.FlagSet) (dirs []string, targets []install.Target) {
-	for _, dir := range o.storeDirs {
-		targets = append(targets, install.Target{Dir: dir, Part: install.StoreDir})
-	}
-	for _, dir := range o.logDirs {
-		targets = append(targets, install.Target{Dir: dir, Part: install.LogDir})
-	}
+	targets = daemonTargets(o.storeDirs, o.logDirs)
 	if len(targets) > 0 {
 		return slices.Concat(o.storeDirs, o.logDirs), targets
 	}
@@ -177,6 +178,17 @@ func (o *restoreOptions) targets(fs *pflag.FlagSet) (dirs []string, targets []in
 	return dirs, targets
 }
 
+// daemonTargets returns the targets for the directories of separate daemons.
+func daemonTargets(storeDirs, logDirs []string) (targets []install.Target) {
+	for _, dir := range storeDirs {
+		targets = append(targets, install.Target{Dir: dir, Part: install.StoreDir})
+	}
+	for _, dir := range logDirs {
+		targets = append(targets, install.Target{Dir: dir, Part: install.LogDir})
+	}
+	return targets
+}
+
 // validate checks the flags that select the directories, and that no flag has taken the next flag as its value.
 func (o *restoreOptions) validate(fs *pflag.FlagSet) (err error) {
 	fs.Visit(func(f *pflag.Flag) {
@@ -189,6 +201,10 @@ func (o *restoreOptions) validate(fs *pflag.FlagSet) (err error) {
 	switch {
 	case err != nil:
 		return err
+	case o.dir == "" && !fs.Changed("name"): // with a name, etcd and its tools agree on a default
+		return errors.New("--data-dir is empty: specify a directory")
+	case o.members < 0 || o.members > membersMax:
+		return fmt.Errorf(`--members=%d: "quartet up" runs 1 to %d members`, o.members, membersMax)
 	case hasMembership && o.members > 0:
 		return errors.New(`--members creates the directories of "quartet up", which takes no --name and no --initial-* flag`)
 	case len(daemonDirs) > 0 && (hasMembership || fs.Changed("members") || fs.Changed("data-dir")):

@@ -11,6 +11,9 @@ func TestRestoreChecksTheDaemonsDirectories(t *testing.T) {
 	for args, want := range map[string]string{
 		"--store-dir=a --consensus-dir=ab":                  "",
 		"--name --data-dir=a":                               "needs a value",
+		"--data-dir=":                                       "is empty",
+		"--data-dir= --name=a":                              "",
+		"--members=500":                                     "1 to 9",
 		"--store-dir=a":                                     "one --consensus-dir for each",
 		"--consensus-dir=a":                                 "one --consensus-dir for each",
 		"--store-dir=a --store-dir=b --consensus-dir=c":     "one --consensus-dir for each",

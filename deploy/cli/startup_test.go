@@ -114,6 +114,7 @@ func execute(ctx context.Context, argv ...string) (status int, output string) {
 	root.SetErr(&out)
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil {
+		markFailedExport(cmd)
 		out.WriteString(err.Error())
 	}
 	return exitCode(cmd, err), out.String()

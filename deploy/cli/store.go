@@ -91,6 +91,9 @@ With separate daemons, set --log-dir.`,
 			if err == nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "Snapshot saved at %s: %d keys at revision %d, index %d\n", args[0], info.Keys, info.Revision, info.Index)
 			}
+			if err == nil && later != nil {
+				fmt.Fprintln(cmd.ErrOrStderr(), "The last writes come from the Raft log, and may include some that no client saw succeed.")
+			}
 			return err
 		},
 	}

@@ -70,15 +70,19 @@ const MissingMarker = "placeholder.found"
 func MissingDataError(dataDir string) error {
 	return fmt.Errorf("%s lacks the member's data, and the placeholder member/snap/db has shown that there was some. "+
 		"A copy of member is not a backup: the data is in the directories consensus and store of the original data directory. "+
-		"Put that whole directory back, restore a snapshot, or join a running cluster. To start empty, use an empty data directory", dataDir)
+		"Put that whole directory back, restore a snapshot into an empty one, or join a running cluster. To start empty, use an empty data directory", dataDir)
 }
 
-// RecordPlaceholder accepts the present directory "member", and creates the MissingMarker if the data is missing.
+// RecordPlaceholder accepts the present directory "member". It creates the MissingMarker if the data is missing, and
+// otherwise removes it.
 func (p Plan) RecordPlaceholder() error {
 	c := p.Config
 	err := c.FS.RemoveAll(c.path(datadir.PlaceholderID))
-	if err != nil || !p.State.Missing {
+	if err != nil {
 		return err
+	}
+	if !p.State.Missing {
+		return c.FS.RemoveAll(c.path(MissingMarker))
 	}
 	return filesys.ReplaceFile(c.FS, c.path(MissingMarker), nil)
 }

@@ -48,7 +48,10 @@ func TestPlaceholderIsWrittenAfterAKillOrADeletion(t *testing.T) {
 		if !datadir.HasPlaceholder(dir) {
 			t.Fatal("no placeholder")
 		}
-		must(t, datadir.Layout{}.Check(dir))
+		must(t, datadir.Layout{Shared: true}.Check(dir))
+		if (datadir.Layout{}).Check(dir) == nil {
+			t.Error("a separate daemon would start empty beside the placeholder")
+		}
 		must(t, os.Remove(filepath.Join(dir, "member", "snap", "db")))
 	}
 }

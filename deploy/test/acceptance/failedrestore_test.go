@@ -2,6 +2,7 @@ package acceptance
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,17 +18,19 @@ func TestNoMemberStartsEmptyAfterAFailedRestore(t *testing.T) {
 	placeholder := filepath.Join(inputs, "placeholder")
 	noError(t, os.WriteFile(placeholder, []byte(datadir.Placeholder), 0o600))
 	for name, args := range map[string][]string{
-		"missing file":         {"snapshot", "restore", filepath.Join(inputs, "missing")},
-		"no checksum":          {"snapshot", "restore", good},
-		"placeholder":          {"snapshot", "restore", placeholder},
-		"wrong membership":     {"snapshot", "restore", good, "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
-		"no file":              {"snapshot", "restore"},
-		"no revision":          {"backup", "restore", "--from", inputs, "--to-revision"},
-		"no location":          {"backup", "restore"},
-		"unknown flag":         {"backup", "restore", "--unknown"},
-		"migration, no source": {"migrate", "--from-endpoints"},
-		"empty backup":         {"backup", "restore", "--from", t.TempDir()},
-		"migration":            {"migrate", "--from-endpoints=127.0.0.1:1", "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
+		"missing file":            {"snapshot", "restore", filepath.Join(inputs, "missing")},
+		"no checksum":             {"snapshot", "restore", good},
+		"placeholder":             {"snapshot", "restore", placeholder},
+		"wrong membership":        {"snapshot", "restore", good, "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
+		"no file":                 {"snapshot", "restore"},
+		"no revision":             {"backup", "restore", "--from", inputs, "--to-revision"},
+		"misspelled command":      {"snapshot", "restor", good},
+		"flag before the command": {"--skip-hash-check", "snapshot", "restore", good},
+		"no location":             {"backup", "restore"},
+		"unknown flag":            {"backup", "restore", "--unknown"},
+		"migration, no source":    {"migrate", "--from-endpoints"},
+		"empty backup":            {"backup", "restore", "--from", t.TempDir()},
+		"migration":               {"migrate", "--from-endpoints=127.0.0.1:1", "--name=a", "--initial-cluster=b=http://127.0.0.1:2380"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
@@ -58,11 +61,11 @@ func TestFailedRestoreBlocksOnlyDirectoriesThatWouldStartEmpty(t *testing.T) {
 	}{
 		{"etcd-import.json", "--data-dir=DIR", "."}, // too full for the restore, but not for a new member
 		{"store/ consensus/", "--data-dir=DIR", "store consensus"},
-		{"", "--data-dir=DIR --members=2", "m1 m2"},
+		{"", "--data-dir=DIR --members=2", ". m1 m2"},
 		{"", "--store-dir=DIR/s --consensus-dir=DIR/c", "s c"},
-		{"", "--members --data-dir DIR", "m1"},
-		{"", "extra --members=-1 --data-dir DIR", "m1"},
-		{"", "--unknown --members 2 --data-dir DIR", "m1 m2"},
+		{"", "--members --data-dir DIR", "."},
+		{"", "--data_dir DIR", "."},
+		{"", "--output=DIR/file --data-dir DIR", ""},
 		{"", "--store-dir DIR/s --consensus-dir", "s"},
 		{"", "--bump-revision --store-dir=DIR/s --consensus-dir=DIR/c", "s c"},
 		{"", "extra --data-dir=DIR/s --data-dir=DIR/c", "s c"},
@@ -84,5 +87,33 @@ func TestFailedRestoreBlocksOnlyDirectoriesThatWouldStartEmpty(t *testing.T) {
 				t.Errorf("%+v: %s is blocked: %t", c, sub, !want)
 			}
 		}
+	}
+}
+
+func TestCorrectedRestoreUnblocksTheDefaultDirectoryOfUp(t *testing.T) {
+	t.Parallel()
+	quartet, dir := quartetProgram(t), t.TempDir()
+	good := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "a", "1"))
+	for _, step := range []struct {
+		command        string
+		fails, blocked bool
+	}{
+		{"snapshot restore", true, false},
+		{"snapshot restore FILE --member 3", true, true},
+		{"snapshot restore FILE --members 5 --bump-revision", true, true},
+		{"snapshot restore FILE --members 3 --skip-hash-check", false, false},
+		{"snapshot restore FILE --members 3 --unknown", true, false},
+	} {
+		cmd := exec.CommandContext(t.Context(), quartet, strings.Fields(strings.ReplaceAll(step.command, "FILE", good))...)
+		cmd.Dir = dir
+		out, err := cmd.CombinedOutput()
+		blocked := datadir.CheckFinished(filepath.Join(dir, "quartet-data")) != nil
+		if (err != nil) != step.fails || blocked != step.blocked {
+			t.Fatalf("%+v: got %v, and the directory is blocked: %t\n%s", step, err, blocked, out)
+		}
+	}
+	entries, err := datadir.Entries(filepath.Join(dir, "quartet-data"))
+	if !slices.Equal(entries, []string{"m1", "m2", "m3"}) {
+		t.Errorf("the directory has %q, %v", entries, err)
 	}
 }

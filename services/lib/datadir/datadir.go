@@ -48,6 +48,9 @@ type Layout struct {
 // nothing, and accepts a directory that does not exist. For a data directory of etcd the error is an *EtcdError.
 func (l Layout) Check(dir string) error {
 	used, unknown, err := l.scan(dir)
+	if !l.Shared && HasPlaceholder(dir) { // only "quartet member" knows what a placeholder means
+		unknown = append(unknown, "member")
+	}
 	if err != nil || used || len(unknown) == 0 {
 		return err
 	}

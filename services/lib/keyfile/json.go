@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -13,9 +12,14 @@ import (
 var errJSONList = errors.New(`the file is a JSON list, but a map of keys to values is required; ` +
 	`if it is from "consul kv export" and its values are text, convert it with: jq 'map({(.key): (.value | @base64d)}) | add'`)
 
-// etcdctlField matches the fields that distinguish the output of etcdctl from a nested map named "header". Not every
-// server reports a cluster ID.
-var etcdctlField = regexp.MustCompile(`"(cluster_id|revision|kvs)"\s*:`)
+// isResponseHeader distinguishes the header in the output of etcdctl from a nested map named "header". A server may omit
+// any of its fields.
+func isResponseHeader(value []byte) bool {
+	var fields map[string]json.Number
+	err := json.Unmarshal(value, &fields)
+	known := func(name string) bool { return fields[name] != "" }
+	return err == nil && (len(fields) == 0 || slices.ContainsFunc([]string{"cluster_id", "member_id", "revision", "raft_term"}, known))
+}
 
 // etcdctlOutput has every field in the output of "etcdctl get -w json".
 type etcdctlOutput struct {
@@ -51,7 +55,7 @@ func parseJSON(text []byte, bytesMax int) (file File, err error) {
 		switch {
 		case value[0] == '"':
 			_ = json.Unmarshal(value, &e.Value)
-		case e.Key == "header" && value[0] == '{' && etcdctlField.Match(text), e.Key == "kvs" && value[0] == '[':
+		case e.Key == "header" && value[0] == '{' && isResponseHeader(value), e.Key == "kvs" && value[0] == '[':
 			return parseEtcdctl(text, bytesMax)
 		case value[0] == '{' || value[0] == '[':
 			return file, e.errorf(`has a value that is a nested map or a list; write full keys such as "/app/name", or write the value as a string`)
