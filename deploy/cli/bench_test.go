@@ -105,16 +105,16 @@ func TestBenchAsAUserOfThePrefix(t *testing.T) {
 		}
 	}
 
-	const bench, tester = "bench --conns=2 --clients=50 --watchers=2 ", "--user=tester:secret --prefix=/t/ "
+	const bench = "bench --user=tester:secret --prefix=/t/ --conns=2 --clients=50 --total=20 --keys=100 --watchers=2 "
 	for args, want := range map[string]string{
-		tester: "| lease keep-alive |",
-		tester + "--workloads=txn-64,stm,watch-past":       "| watch of past events",
-		"--user=tester:wrong --prefix=/t/":                 "authentication failed",
-		"--user=tester:secret --prefix=/other/":            "permission denied",
-		tester + "--workloads=put --value-size=2000000":    "too large",
-		tester + "--endpoints=https://" + closedAddress(t): "connection refused",
+		"":                                     "| lease keep-alive |",
+		"--workloads=txn-64,stm,watch-past":    "| watch of past events",
+		"--user=tester:wrong":                  "authentication failed",
+		"--prefix=/other/":                     "permission denied",
+		"--workloads=put --value-size=2000000": "too large",
+		"--endpoints=https://" + closedAddress(t): "connection refused",
 	} {
-		_, out := execute(ctx, strings.Fields("quartet "+bench+"--total=20 --keys=100 "+args)...)
+		_, out := execute(ctx, strings.Fields("quartet "+bench+args)...)
 		if !strings.Contains(out, want) || strings.Contains(out, "could not clean up") {
 			t.Errorf("%s: got %s, want %s", args, out, want)
 		}
@@ -122,7 +122,7 @@ func TestBenchAsAUserOfThePrefix(t *testing.T) {
 	}
 
 	for _, signal := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
-		cmd := exec.CommandContext(ctx, program, strings.Fields(bench+tester+"--keys=1000000 --total=0 --duration=2s --workloads=keep-alive"+strings.Repeat(",put", 100))...)
+		cmd := exec.CommandContext(ctx, program, strings.Fields(bench+"--keys=1000000 --total=0 --duration=2s --workloads=keep-alive"+strings.Repeat(",put", 100))...)
 		log, err := cmd.StderrPipe()
 		check(nil, err)
 		check(nil, cmd.Start())

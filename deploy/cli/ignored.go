@@ -15,13 +15,14 @@ import (
 )
 
 // refuseRepeatedFlags makes the commands of root fail if a flag has lost a value to a later one. Servers are exempt,
-// because charts and wrappers override their flags by appending others. So are the hidden commands of Quartet's scripts.
+// because charts and wrappers override their flags by appending others. So are the benchmark, which changes no user's
+// data, and the hidden commands of Quartet's scripts.
 func refuseRepeatedFlags(root *cobra.Command) {
 	next := root.PersistentPreRunE
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) (err error) {
-		server := cmd.Flag("config-file") != nil || slices.Contains([]string{"quartet balancer", "quartet backup run"}, cmd.CommandPath())
+		exempt := cmd.Flag("config-file") != nil || slices.Contains([]string{"quartet balancer", "quartet backup run", "quartet bench"}, cmd.CommandPath())
 		cmd.Flags().Visit(func(f *pflag.Flag) {
-			if settings.Repeated.Of(f) && !server && !cmd.Hidden {
+			if settings.Repeated.Of(f) && !exempt && !cmd.Hidden {
 				err = fmt.Errorf("--%s is given more than once with different values, but takes only one; remove the others", f.Name)
 			}
 		})
