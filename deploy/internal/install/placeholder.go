@@ -59,7 +59,8 @@ func isPutBack(dataDir string) bool {
 	db := filepath.Join(dataDir, "member", "snap", "db")
 	latest, err := os.ReadFile(filepath.Join(dataDir, datadir.PlaceholderID))
 	ids, _ := os.ReadFile(filepath.Join(dataDir, "member", datadir.PlaceholderID)) // older copies lack the file
-	return err == nil && !missing(db) && !(datadir.IsPlaceholder(db) && bytes.Contains(ids, latest))
+	current := datadir.IsPlaceholder(db) && bytes.Contains(ids, latest)
+	return err == nil && !missing(db) && !current
 }
 
 // MissingMarker preserves the evidence of a placeholder without data while the member waits to join. The placeholder
