@@ -65,7 +65,12 @@ func (p *pods) awaitReady(first, last int) {
 // retain runs the command, and fails unless its success and its output are as given.
 func (p *pods) retain(args string, succeeds bool, want string) {
 	p.t.Helper()
-	argv := strings.Fields("member retain --timeout=1m --user=root:secret --endpoints=" + strings.Join(p.endpoints, ",") + " " + args)
+	for flag, value := range map[string]string{" --timeout=": "1m", " --user=": "root:secret"} {
+		if !strings.Contains(args, flag) {
+			args += flag + value
+		}
+	}
+	argv := strings.Fields("member retain --endpoints=" + strings.Join(p.endpoints, ",") + " " + args)
 	out, err := exec.Command(program, argv...).CombinedOutput()
 	if p.t.Logf("retain %s:\n%s", args, out); (err == nil) != succeeds || !strings.Contains(string(out), want) {
 		p.t.Fatalf("got %v, want %q", err, want)
