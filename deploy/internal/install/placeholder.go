@@ -38,8 +38,9 @@ func RemovePlaceholder(fs filesys.FS, dataDir string) error {
 	return errors.Join(fs.RemoveAll(temp), durable.RenameIn(fs, filepath.Join(dataDir, "member"), temp), fs.RemoveAll(temp))
 }
 
-// RenewPlaceholderID outdates all earlier copies of "member", unless one is in place. "member" is written first and
-// keeps the previous ID too, so it matches the data directory after a crash.
+// RenewPlaceholderID makes every copy of "member" differ from the original, unless a copy is in place. Earlier copies have
+// an outdated ID, and later ones lack the hard links. "member" is written first and keeps the previous ID too, so it
+// matches the data directory after a crash.
 func RenewPlaceholderID(fs filesys.FS, dataDir string) error {
 	if !datadir.IsPlaceholder(filepath.Join(dataDir, "member", "snap", "db")) || isPutBack(dataDir) {
 		return nil
@@ -51,15 +52,41 @@ func RenewPlaceholderID(fs filesys.FS, dataDir string) error {
 	if err != nil {
 		return err
 	}
+	err = linkPlaceholder(fs, dataDir)
+	if err != nil {
+		return err
+	}
 	return filesys.ReplaceFile(fs, path, id)
 }
 
-// isPutBack reports whether etcd's files or a copy of "member" have replaced the placeholder with the latest ID.
+// placeholderLinks returns three paths of one empty file: one in "member", and two beside it. A copy of the whole data
+// directory keeps all three as one file, or separates all three. Only a replacement of "member" separates just the first.
+func placeholderLinks(dataDir string) (inner, first, second string) {
+	name := datadir.PlaceholderID + ".link"
+	return filepath.Join(dataDir, "member", name), filepath.Join(dataDir, name+"1"), filepath.Join(dataDir, name+"2")
+}
+
+// linkPlaceholder links the placeholderLinks again. It never replaces the inner file, so a crash cannot separate it.
+func linkPlaceholder(fs filesys.FS, dataDir string) error {
+	inner, first, second := placeholderLinks(dataDir)
+	err := errors.Join(fs.RemoveAll(first), fs.RemoveAll(second))
+	if err == nil && missing(inner) {
+		err = filesys.ReplaceFile(fs, inner, nil)
+	}
+	if err == nil {
+		_ = errors.Join(os.Link(inner, first), os.Link(inner, second)) // a file system without hard links has only the ID
+	}
+	return err
+}
+
+// isPutBack reports whether etcd's files or a copy of "member" have replaced the placeholder that the member has written.
 func isPutBack(dataDir string) bool {
 	db := filepath.Join(dataDir, "member", "snap", "db")
 	latest, err := os.ReadFile(filepath.Join(dataDir, datadir.PlaceholderID))
 	ids, _ := os.ReadFile(filepath.Join(dataDir, "member", datadir.PlaceholderID)) // older copies lack the file
-	current := datadir.IsPlaceholder(db) && bytes.Contains(ids, latest)
+	inner, first, second := placeholderLinks(dataDir)
+	separated := sameFile(first, second) && !sameFile(first, inner)
+	current := datadir.IsPlaceholder(db) && bytes.Contains(ids, latest) && !separated
 	return err == nil && !missing(db) && !current
 }
 

@@ -2,6 +2,7 @@ package supervision
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -83,4 +84,48 @@ func TestPlaceholderFollowsTheData(t *testing.T) {
 	must(t, os.Mkdir(data, 0o700))
 	must(t, os.WriteFile(filepath.Join(data, datadir.PlaceholderTemp), nil, 0o600)) // makes the write fail
 	serve().waitForOutput("updating the placeholder member/snap/db failed")
+}
+
+// TestCopyOfTheSameRun copies "member" or the whole data directory while the member runs, and then kills the member.
+func TestCopyOfTheSameRun(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		whileRunning, afterKill string
+		refused                 bool
+	}{
+		"member is deleted and copied back":    {"cp -Rp m0.etcd/member copy", "rm -r m0.etcd/member; cp -Rp copy m0.etcd/member", true},
+		"member is replaced while it runs":     {"cp -R m0.etcd/member copy; mv m0.etcd/member old; mv copy m0.etcd/member", "", true},
+		"member is extracted over itself":      {"tar -C m0.etcd -cf copy member", "tar -C m0.etcd -xf copy", true},
+		"member is only copied":                {"cp -Rp m0.etcd/member copy", "", false},
+		"member is moved away and back":        {"", "mv m0.etcd/member old; mv old m0.etcd/member", false},
+		"all is copied with its hard links":    {"", "tar -cf copy m0.etcd; rm -r m0.etcd; tar -xf copy", false},
+		"all is copied without its hard links": {"", "mv m0.etcd old; cp -R old m0.etcd", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			command := member(members(t, 1, "http")[0])
+			shell := func(script string) {
+				cmd := exec.Command("sh", "-ec", script)
+				cmd.Dir = dir
+				must(t, cmd.Run())
+			}
+			s := start(t, dir, command...)
+			s.expect("READY=1")
+			shell(c.whileRunning)
+			s.kill()
+			shell(c.afterKill)
+			if c.refused {
+				s = start(t, dir, command...)
+				s.waitForOutput("To keep that data, move the copy away")
+				s.kill()
+				shell("mv m0.etcd/member away")
+			}
+			for range 2 { // the second start sees the records of the first
+				s = start(t, dir, command...)
+				s.expect("READY=1")
+				s.kill()
+			}
+		})
+	}
 }
