@@ -7,7 +7,7 @@
 # The exit status is 0 if the cluster has recovered from every fault, 130 after an interruption, and otherwise 1.
 set -euo pipefail
 scripts=$(dirname "$0")
-for part in project owner release open repair members resize messages drills; do . "$scripts/$part.sh"; done
+for part in project owner release open networks repair members resize messages drills; do . "$scripts/$part.sh"; done
 
 : "${HOLD_SECONDS:=10}"
 # The cluster gets this long to become healthy before the first drill, and to elect a leader during a fault.

@@ -80,11 +80,7 @@ leader_other_than() {
 
 kill_targets() { quietly docker kill $targets; }
 
-disconnect_target() {
-  local network
-  network=$(docker network ls --quiet --filter=label=com.docker.compose.{project="$project",network="${prefix}daemons"})
-  quietly docker network disconnect "$network" "$targets"
-}
+disconnect_target() { quietly docker network disconnect "$(wanted_networks | sed -n "s/^${prefix}daemons name: //p")" "$targets"; }
 
 # kill_gateway first adds a spare to the only gateway. Without one, the clients could not renew their leases during the fault.
 kill_gateway() {

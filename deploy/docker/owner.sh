@@ -12,13 +12,13 @@ find_project() {
   owner=$([[ $prefix ]] || CDPATH= cd "$scripts/../.." && pwd -P)
 }
 
-# recorded_owner IMAGE prints the owner that the service "check" has written to the volume "tmp". The record outlives the
-# containers, and is deleted with the data. The container that mounts the volume is never started.
-recorded_owner() {
+# recorded IMAGE NAME prints a record that the service "check" has written to the volume "tmp": the owner or the networks.
+# A record outlives the containers, and is deleted with the data. The container that mounts the volume is never started.
+recorded() {
   local volume id
   volume=$(volumes | sed -n "s/^${prefix}tmp //p")
   [[ $1 && $volume ]] && id=$(docker create --network=none --volume="$volume:/tmp:ro" "$1" 2>/dev/null) || return 0
-  docker cp "$id:/tmp/owner" - 2>/dev/null | tar -xOf - 2>/dev/null || true # older releases and Compose's "up" write no record
+  docker cp "$id:/tmp/$2" - 2>/dev/null | tar -xOf - 2>/dev/null || true # older releases and Compose's "up" write no record
   quietly docker rm "$id"
 }
 
@@ -35,7 +35,7 @@ container_owners() {
 require_owner() {
   local owners directory
   [[ ${TAKE_OVER-} != "$project" && $(volumes | grep "^$prefix") ]] || return 0
-  owners=$(recorded_owner "$1")
+  owners=$(recorded "$1" owner)
   [[ $owners ]] || owners=$(container_owners)
   [[ ${owners:=${2-}} ]] || return 0
   while IFS= read -r directory; do

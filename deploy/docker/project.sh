@@ -27,8 +27,7 @@ service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
 
 read_hashes() { hashes=$(compose --profile="$prefix"{compact,single,backup} config --hash='*' 2>/dev/null); }
 
-# These print the key and the name of each network, or of each volume, of the project.
-networks() { docker network ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.network"}} {{.Name}}'; }
+# volumes prints the key and the name of each volume of the project.
 volumes() { docker volume ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.volume"}} {{.Name}}'; }
 
 # describe SERVICE... prints a line for each container of the services: its ID, service, state, hash of settings and image.

@@ -4,7 +4,7 @@
 # does not restore the name of a service, so a container without that name is connected again.
 repair() {
   local networks id service state key network attached name
-  networks=$(networks)
+  networks=$(wanted_networks | network_names)
   while read -r id service state _; do
     if [[ $state == paused ]]; then
       echo "Unpausing $service."
@@ -16,6 +16,7 @@ repair() {
       name=$service
       [[ $key != "${prefix}peers" ]] || name+=.peers.internal
       [[ $attached != *"<$network $name>"* && $(service_config "$service") == *$'\n'"      $key:"* ]] || continue
+      docker network inspect "$network" &>/dev/null || continue # the configuration has added this network
       echo "Reconnecting $service to the network $key."
       [[ $attached != *"<$network>"* ]] || quietly docker network disconnect "$network" "$id"
       quietly docker network connect --alias="$name" "$network" "$id"

@@ -143,7 +143,7 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 		c.warn("QUARTET_GATEWAYD_CACHE_PREFIXES has a space after a comma, which becomes a part of the next prefix")
 	}
 	if err == nil && c.keysFile != "" {
-		err = errors.Join(c.copyInitialKeys(keys), recordOwner(filepath.Dir(c.keysFile)))
+		err = errors.Join(c.copyInitialKeys(keys), recordProject(filepath.Dir(c.keysFile)))
 	}
 	if err == nil {
 		fmt.Fprintln(cmd.OutOrStdout(), "the settings are valid")
@@ -152,14 +152,17 @@ func (c *envCheck) run(cmd *cobra.Command, _ []string) (err error) {
 	return err
 }
 
-// recordOwner writes the directory that the cluster belongs to into dir. deploy/docker/apply.sh passes it, and
-// deploy/docker/owner.sh reads it. Compose's own commands pass nothing, and leave the record unchanged.
-func recordOwner(dir string) error {
+// recordProject writes two records into dir: the directory that the cluster belongs to, and the settings of its networks.
+// deploy/docker/apply.sh passes both, and reads them in its next run. Compose's own commands leave them unchanged.
+func recordProject(dir string) error {
 	owner := os.Getenv("CLUSTER_OWNER")
 	if owner == "" {
 		return nil
 	}
-	return durable.WriteFile(filepath.Join(dir, "owner"), []byte(owner), 0o644)
+	return errors.Join(
+		durable.WriteFile(filepath.Join(dir, "owner"), []byte(owner), 0o644),
+		durable.WriteFile(filepath.Join(dir, "networks"), []byte(os.Getenv("CLUSTER_NETWORKS")), 0o644),
+	)
 }
 
 func (c *envCheck) warn(format string, args ...any) {

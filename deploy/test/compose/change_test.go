@@ -120,23 +120,6 @@ func TestChangesBesideFaults(t *testing.T) {
 		t.Errorf("after the kill of the first of %s, scaling down has left %s", gateways, left)
 	}
 
-	refused := func(want string) string {
-		before := c.instances()
-		out := c.run("sh", "-c", "! make compose")
-		if !strings.Contains(out, want) || !maps.EqualFunc(before, c.instances(), slices.Equal) {
-			t.Errorf("want a refusal with %q that changes nothing, got:\n%s", want, out)
-		}
-		return out
-	}
-	const network = "networks: {daemons: {driver_opts: {com.docker.network.driver.mtu: '1400'}}}"
-	c.write(override, quota+network)
-	stop := regexp.MustCompile(`docker.compose .* down.*`).FindString(refused("daemons lacks com.docker.network.driver.mtu: 1400"))
-	c.run("sh", "-ec", stop+"; make compose")
-	c.write(override, quota)
-	refused("daemons still has com.docker.network.driver.mtu: 1400")
-	quota = network + "\n" + quota
-	c.write(override, quota)
-
 	_, err := c.client(c.addr(balancerPort)).Put(c.ctx, "large", strings.Repeat("x", 950_000))
 	c.must(err)
 	c.watch("a nearly full quota", func(v view) bool { return strings.Contains(fmt.Sprint(v.Findings), "ticket") })
@@ -151,7 +134,18 @@ func TestChangesBesideFaults(t *testing.T) {
 	c.run("sh", "-ec", "etcdctl user add root:by-hand; etcdctl user grant-role root root; etcdctl auth enable")
 	c.requireEnding("its status is unknown")
 	c.set("QUARTET_LOG_LEVEL", "warn")
-	refused("Set QUARTET_ROOT_PASSWORD")
+	c.refuseChange("Set QUARTET_ROOT_PASSWORD")
+}
+
+// refuseChange checks that "make compose" fails with a message, and changes no container. It returns the output.
+func (c *composed) refuseChange(want string) string {
+	c.t.Helper()
+	before := c.instances()
+	out := c.run("sh", "-c", "! make compose")
+	if !strings.Contains(out, want) || !maps.EqualFunc(before, c.instances(), slices.Equal) {
+		c.t.Fatalf("want a refusal with %q that changes nothing, got:\n%s", want, out)
+	}
+	return out
 }
 
 func (c *composed) requireEnding(want string) {

@@ -128,25 +128,32 @@ func TestScriptsFindOutdatedContainers(t *testing.T) {
 	}
 }
 
-// fakeNetwork has an internal network of a daemon that adds an MTU to each network. The argument is its configuration.
+// fakeNetwork has one internal network with containers, whose daemon adds an MTU to each network. Its label lacks the key,
+// as Compose 1.29 writes it for a custom name. The arguments are its configuration and the record of the previous run.
 const fakeNetwork = `config=$'networks:\n  bus:'"$1"$'\n  peers:\n    driver: macvlan\nvolumes:'
-networks() { echo bus p_bus; }
-docker() { echo id; }
-actual_settings() { echo 'mtu: 1400'; [[ $1 == id ]] || printf '%s\n' 'name: p_bus' 'internal: true' 'subnet: 10.0.0.0/24'; }
-network_changes || true`
+docker() { if [[ $2 == ls ]]; then echo p_bus p_bus; else echo id; fi; }
+actual_settings() {
+  echo 'mtu: 1400'
+  [[ $1 == id ]] || { [[ $1 == p_bus ]] && printf '%s\n' 'name: p_bus' 'internal: true' 'subnet: 10.0.0.0/24'; }
+}
+network_changes "$2" || true`
 
 func TestScriptsFindChangedNetworks(t *testing.T) {
 	const internal = "\n    internal: true"
-	for config, want := range map[string]string{
-		internal: "",
-		internal + "\n    name: p_bus\n    enable_ipv6: false\n    ipam:\n      config:\n      - subnet: '10.0.0.0/24'": "",
-		internal + "\n    ipam:\n      config:\n        - subnet: 10.1.0.0/24":                                          "lacks subnet: 10.1.0.0/24",
-		internal + "\n    name: other": "lacks name: other",
-		" {}":                          "still has internal: true",
+	for _, c := range []struct{ config, earlier, want string }{
+		{internal, "", ""},
+		{internal + "\n    x-note:\n      a: b\n    enable_ipv6: false", "", ""},
+		{internal + "\n    name: p_bus\n    ipam:\n      config:\n      - subnet: '10.0.0.0/24'", "bus subnet: 10.0.0.0/24", ""},
+		{internal + "\n    ipam:\n      config:\n        - subnet: 10.1.0.0/24", "", "lacks subnet: 10.1.0.0/24"},
+		{internal, "bus subnet: 10.0.0.0/24", "still has subnet: 10.0.0.0/24"},
+		{internal, "bus subnet: 10.1.0.0/24\npeers subnet: 10.0.0.0/24", ""},
+		{internal + "\n    name: other", "bus name: p_bus", "still has name: p_bus"},
+		{"\n    name: p_bus\n    external: true", "", ""},
+		{" {}", "", "still has internal: true"},
 	} {
-		out, err := runSteps(t, fakeNetwork, config)
-		if err != nil || !strings.Contains(out, want) || (out == "") != (want == "") {
-			t.Errorf("with %q, want %q, got %v:\n%s", config, want, err, out)
+		out, err := runSteps(t, fakeNetwork, c.config, c.earlier)
+		if err != nil || !strings.Contains(out, c.want) || (out == "") != (c.want == "") {
+			t.Errorf("with %q after %q, want %q, got %v:\n%s", c.config, c.earlier, c.want, err, out)
 		}
 	}
 }
