@@ -94,7 +94,7 @@ var everyCommand = []string{
 type deadDaemon struct {
 	*users
 	endpoints string
-	// failures has a pattern for the error of each call and command that may fail.
+	// failures has a pattern for the error of each call that must fail, and of each command that may.
 	failures map[string]string
 	seen     map[string]string
 }
@@ -231,6 +231,9 @@ func (d *deadDaemon) callAll() {
 		delete(missing, c.method)
 		response, err := d.call(d.tg.conn, c.method, c.request)
 		d.judge(c.method, response, err)
+		if err == nil && d.failures[c.method] != "" {
+			d.t.Errorf("%s has succeeded without the daemon: %s", c.method, response)
+		}
 	}
 	for method := range missing {
 		d.t.Errorf("everyCall lacks %s", method)
