@@ -98,8 +98,8 @@ func Decide(s State, c Config) (Action, error) {
 func decideRestart(s State, c Config) (Action, error) {
 	switch {
 	case s.PutBack && s.EtcdErr == nil && s.Etcd.Transaction == 0:
-		return "", fmt.Errorf("%s was replaced by a copy, which holds only the placeholder and restores nothing; the data is in %s and %s. "+
-			"To keep that data, move the copy away. To return to an earlier state, restore a snapshot or a copy of the whole data directory",
+		return "", fmt.Errorf("%[1]s was replaced by a copy, which holds only the placeholder and restores nothing; the data is in %[2]s and %[3]s. "+
+			"To keep that data, move %[1]s away. To return to an earlier state, restore a snapshot or a copy of the whole data directory into an empty directory",
 			c.Etcd.MemberDir(), c.path(LogDir), c.path(StoreDir))
 	case s.EtcdErr != nil || s.Etcd.Transaction == 0: // the member does not need etcd's files
 		return Open, nil

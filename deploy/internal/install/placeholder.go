@@ -14,9 +14,12 @@ import (
 )
 
 // WritePlaceholder atomically creates member/snap/db with the content datadir.Placeholder. It does nothing if the
-// directory "member" holds a file, or is a link or a mount point.
+// directory "member" is a link or a mount point, or holds a file other than the ID of a deleted placeholder.
 func WritePlaceholder(fs filesys.FS, dataDir string) error {
 	member, temp := filepath.Join(dataDir, "member"), filepath.Join(dataDir, datadir.PlaceholderTemp)
+	if missing(filepath.Join(member, "snap", "db")) {
+		_ = fs.RemoveAll(filepath.Join(member, datadir.PlaceholderID)) // if this fails, "member" stays as it is
+	}
 	if removeEmpty(fs, filepath.Join(member, "snap"), member); !missing(member) {
 		return nil
 	}
@@ -38,12 +41,25 @@ func RemovePlaceholder(fs filesys.FS, dataDir string) error {
 	return errors.Join(fs.RemoveAll(temp), durable.RenameIn(fs, filepath.Join(dataDir, "member"), temp), fs.RemoveAll(temp))
 }
 
-// RenewPlaceholderID makes every copy of "member" differ from the original, unless a copy is in place. Earlier copies have
-// an outdated ID, and later ones lack the hard links. "member" is written first and keeps the previous ID too, so it
+// placeholderLinks are hard links to member/snap/db in the data directory. A copy of the whole directory keeps all three
+// paths as one file, or separates all three. Only a replaced placeholder differs from two links that are still one file.
+var placeholderLinks = [2]string{"placeholder.link1", "placeholder.link2"}
+
+// RenewPlaceholderID makes the copies of "member" differ from the original, unless a copy is in place. Earlier copies have
+// an outdated ID, and later ones lack the placeholderLinks. "member" is written first and keeps the previous ID too, so it
 // matches the data directory after a crash.
 func RenewPlaceholderID(fs filesys.FS, dataDir string) error {
-	if !datadir.IsPlaceholder(filepath.Join(dataDir, "member", "snap", "db")) || isPutBack(dataDir) {
+	db := filepath.Join(dataDir, "member", "snap", "db")
+	if !datadir.IsPlaceholder(db) || isPutBack(dataDir) {
 		return nil
+	}
+	for _, name := range placeholderLinks {
+		link := filepath.Join(dataDir, name)
+		err := fs.RemoveAll(link)
+		if err != nil {
+			return err
+		}
+		_ = os.Link(db, link) // a file system without hard links has only the ID
 	}
 	id := []byte(rand.Text())
 	path := filepath.Join(dataDir, datadir.PlaceholderID)
@@ -52,41 +68,17 @@ func RenewPlaceholderID(fs filesys.FS, dataDir string) error {
 	if err != nil {
 		return err
 	}
-	err = linkPlaceholder(fs, dataDir)
-	if err != nil {
-		return err
-	}
 	return filesys.ReplaceFile(fs, path, id)
 }
 
-// placeholderLinks returns three paths of one empty file: one in "member", and two beside it. A copy of the whole data
-// directory keeps all three as one file, or separates all three. Only a replacement of "member" separates just the first.
-func placeholderLinks(dataDir string) (inner, first, second string) {
-	name := datadir.PlaceholderID + ".link"
-	return filepath.Join(dataDir, "member", name), filepath.Join(dataDir, name+"1"), filepath.Join(dataDir, name+"2")
-}
-
-// linkPlaceholder links the placeholderLinks again. It never replaces the inner file, so a crash cannot separate it.
-func linkPlaceholder(fs filesys.FS, dataDir string) error {
-	inner, first, second := placeholderLinks(dataDir)
-	err := errors.Join(fs.RemoveAll(first), fs.RemoveAll(second))
-	if err == nil && missing(inner) {
-		err = filesys.ReplaceFile(fs, inner, nil)
-	}
-	if err == nil {
-		_ = errors.Join(os.Link(inner, first), os.Link(inner, second)) // a file system without hard links has only the ID
-	}
-	return err
-}
-
-// isPutBack reports whether etcd's files or a copy of "member" have replaced the placeholder that the member has written.
+// isPutBack reports whether etcd's files or a copy have replaced the placeholder that the member has written.
 func isPutBack(dataDir string) bool {
 	db := filepath.Join(dataDir, "member", "snap", "db")
 	latest, err := os.ReadFile(filepath.Join(dataDir, datadir.PlaceholderID))
 	ids, _ := os.ReadFile(filepath.Join(dataDir, "member", datadir.PlaceholderID)) // older copies lack the file
-	inner, first, second := placeholderLinks(dataDir)
-	separated := sameFile(first, second) && !sameFile(first, inner)
-	current := datadir.IsPlaceholder(db) && bytes.Contains(ids, latest) && !separated
+	link := filepath.Join(dataDir, placeholderLinks[0])
+	replaced := sameFile(link, filepath.Join(dataDir, placeholderLinks[1])) && !sameFile(link, db)
+	current := datadir.IsPlaceholder(db) && bytes.Contains(ids, latest) && !replaced
 	return err == nil && !missing(db) && !current
 }
 

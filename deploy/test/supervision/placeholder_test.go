@@ -96,6 +96,8 @@ func TestCopyOfTheSameRun(t *testing.T) {
 		"member is deleted and copied back":    {"cp -Rp m0.etcd/member copy", "rm -r m0.etcd/member; cp -Rp copy m0.etcd/member", true},
 		"member is replaced while it runs":     {"cp -R m0.etcd/member copy; mv m0.etcd/member old; mv copy m0.etcd/member", "", true},
 		"member is extracted over itself":      {"tar -C m0.etcd -cf copy member", "tar -C m0.etcd -xf copy", true},
+		"only the placeholder is put back":     {"cp m0.etcd/member/snap/db copy", "mv copy m0.etcd/member/snap/db", true},
+		"the placeholder is deleted":           {"", "rm m0.etcd/member/snap/db", false},
 		"member is only copied":                {"cp -Rp m0.etcd/member copy", "", false},
 		"member is moved away and back":        {"", "mv m0.etcd/member old; mv old m0.etcd/member", false},
 		"all is copied with its hard links":    {"", "tar -cf copy m0.etcd; rm -r m0.etcd; tar -xf copy", false},
@@ -117,7 +119,7 @@ func TestCopyOfTheSameRun(t *testing.T) {
 			shell(c.afterKill)
 			if c.refused {
 				s = start(t, dir, command...)
-				s.waitForOutput("To keep that data, move the copy away")
+				s.waitForOutput("m0.etcd/member away")
 				s.kill()
 				shell("mv m0.etcd/member away")
 			}
@@ -126,6 +128,7 @@ func TestCopyOfTheSameRun(t *testing.T) {
 				s.expect("READY=1")
 				s.kill()
 			}
+			shell("grep placeholder m0.etcd/member/snap/db")
 		})
 	}
 }

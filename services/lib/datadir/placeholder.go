@@ -27,8 +27,8 @@ func IsPlaceholder(path string) bool {
 	return err == nil && string(content) == Placeholder
 }
 
-// HasPlaceholder reports whether the entry "member" of a data directory holds the placeholder, and besides it only
-// files whose names begin with PlaceholderID.
+// HasPlaceholder reports whether the entry "member" of a data directory holds the placeholder, and besides it at
+// most the PlaceholderID.
 func HasPlaceholder(dir string) bool {
 	for _, parent := range []string{"member", "member/snap"} {
 		entries, err := os.ReadDir(filepath.Join(dir, parent))
