@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/etcddir"
@@ -84,6 +85,14 @@ func updatePlaceholder(dataDir string, log *slog.Logger) {
 	}
 	if err != nil {
 		log.Warn("updating the placeholder member/snap/db failed; a start script that looks for this file may remove the member", "err", err)
+	}
+}
+
+// renewPlaceholder outdates the copies of "member" at a stop. It leaves a directory alone that has replaced the opened one,
+// such as a volume that was mounted late.
+func renewPlaceholder(dataDir string, opened os.FileInfo) {
+	if MemberDirLayout().CheckUnreplaced(dataDir, opened) == nil {
+		_ = install.RenewPlaceholderID(filesys.OS(), dataDir) // the previous ID stays valid
 	}
 }
 

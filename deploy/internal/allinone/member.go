@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
 	"strconv"
 	"sync"
@@ -17,7 +18,6 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/dial"
-	"github.com/quartet-kv/quartet/services/lib/filesys"
 	"github.com/quartet-kv/quartet/services/lib/inproc"
 )
 
@@ -64,6 +64,10 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	if err != nil {
 		return nil, err
 	}
+	opened, err := os.Stat(c.DataDir)
+	if err != nil {
+		return nil, err
+	}
 	peer := m.fabric.Server(m.self)
 	local, err := m.fabric.Dial(m.self, dial.Control)
 	if err != nil {
@@ -72,7 +76,7 @@ func OpenMember(ctx context.Context, c etcdflags.Config, o Options, log *slog.Lo
 	network.dialer.SetLocal(local)
 	daemons.Register(peer)
 	run := func(ctx context.Context) error {
-		defer install.RenewPlaceholderID(filesys.OS(), c.DataDir) //nolint:errcheck // the previous ID stays valid
+		defer renewPlaceholder(c.DataDir, opened)
 		defer network.close()
 		defer peer.Stop()
 		if plan.HasEtcdFiles() {
