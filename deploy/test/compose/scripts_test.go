@@ -136,7 +136,8 @@ actual_settings() {
   echo 'mtu: 1400'
   [[ $1 == id ]] || { [[ $1 == p_bus ]] && printf '%s\n' 'name: p_bus' 'internal: true' 'subnet: 10.0.0.0/24'; }
 }
-network_changes "$2" || true`
+earlier_networks=$2
+network_changes || true`
 
 func TestScriptsFindChangedNetworks(t *testing.T) {
 	const internal = "\n    internal: true"
