@@ -25,7 +25,7 @@ network_settings() { sed -n "s/^$1 //p"; }
 
 # actual_settings NAME prints each setting of an existing network as "setting: value". It omits what is off.
 actual_settings() {
-  docker network inspect "$1" --format '{{define "map"}}{{range $k, $v := .}}{{println (print $k ":") (join (split $v "\n") " ")}}{{end}}{{end}}
+  docker network inspect "$1" --format '{{define "map"}}{{range $k, $v := .}}{{println (print $k ":") (join (split (print $v) "\n") " ")}}{{end}}{{end}}
 name: {{println .Name}}driver: {{println .Driver}}driver: {{.IPAM.Driver}}
 internal: {{println .Internal}}attachable: {{println .Attachable}}enable_ipv6: {{.EnableIPv6}}
 {{template "map" .Options}}{{template "map" .Labels}}{{template "map" .IPAM.Options}}{{range .IPAM.Config}}
