@@ -80,7 +80,7 @@ leader_other_than() {
 
 kill_targets() { quietly docker kill $targets; }
 
-disconnect_target() { quietly docker network disconnect "$(wanted_networks | sed -n "s/^${prefix}daemons name: //p")" "$targets"; }
+disconnect_target() { quietly docker network disconnect "$(wanted_name "${prefix}daemons")" "$targets"; }
 
 # kill_gateway first adds a spare to the only gateway. Without one, the clients could not renew their leases during the fault.
 kill_gateway() {

@@ -5,6 +5,7 @@
 unquote() { tr -d "\"'\\\\" | tr -s ' $' | sed -n 's/ $//; /: ./p'; }
 
 # wanted_networks prints each setting of each configured network as "KEY setting: value". It omits what is off.
+# The settings "network name" and "network external" have two words, so that a label is not taken for them.
 wanted_networks() {
   awk -v project="$project" '
     /^[^ ]/ { inside = ($0 == "networks:") }
@@ -15,18 +16,19 @@ wanted_networks() {
     /^    name: / { names[key] = $2; next }
     /^    [^ ]/ { omit = ($0 ~ /^    (x-|enable_ipv4|[a-z_6]+: false)/) }
     omit { value_at = 0 }
+    /^    external: / { sub(/external/, "network external") }
     value_at { sub(/: \|[-+0-9]*$/, ":"); printf "\n%s %s", key, substr($0, value_at) }
-    END { print ""; for (key in names) print key, "name:", names[key] }' <<<"$config" | unquote
+    END { print ""; for (key in names) print key, "network name:", names[key] }' <<<"$config" | unquote
 }
 
 # These read the output of wanted_networks. They print the key and the name of each network, or the settings of one KEY.
-network_names() { sed -n 's/^\([^ ]*\) name: /\1 /p'; }
+network_names() { sed -n 's/^\([^ ]*\) network name: /\1 /p'; }
 network_settings() { sed -n "s/^$1 //p"; }
 
 # actual_settings NAME prints each setting of an existing network as "setting: value". It omits what is off.
 actual_settings() {
   docker network inspect "$1" --format '{{define "map"}}{{range $k, $v := .}}{{println (print $k ":") (join (split (print $v) "\n") " ")}}{{end}}{{end}}
-name: {{println .Name}}driver: {{println .Driver}}driver: {{.IPAM.Driver}}
+network name: {{println .Name}}driver: {{println .Driver}}driver: {{.IPAM.Driver}}
 internal: {{println .Internal}}attachable: {{println .Attachable}}enable_ipv6: {{.EnableIPv6}}
 {{template "map" .Options}}{{template "map" .Labels}}{{template "map" .IPAM.Options}}{{range .IPAM.Config}}
 subnet: {{println .Subnet}}gateway: {{println .Gateway}}ip_range: {{println .IPRange}}{{template "map" .AuxAddress}}{{end}}' |
@@ -40,11 +42,12 @@ cluster_networks() {
     docker network ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.network"}} {{.Name}}'
     { wanted_networks; echo "$earlier_networks"; } | network_names
   } | sort -u | while read -r key name; do
-    [[ ($key != "$prefix"* && $key != default) || ! $(wanted_networks | network_settings "$key") ]] || echo "$key $name"
+    [[ ($key != "$prefix"* && $key != default) || ! $(wanted_name "$key") ]] || echo "$key $name"
   done
 }
 
-is_renamed() { [[ $(wanted_networks | network_settings "$1 name:") != "$2" ]]; }
+# wanted_name KEY prints the name that the configuration gives a network.
+wanted_name() { wanted_networks | network_names | network_settings "$1"; }
 
 # network_changes prints each setting that a network of the cluster lacks, or should no longer have. A temporary network
 # shows which settings the daemon adds to every network. Only "earlier_networks" shows whether the user chose a subnet.
@@ -54,10 +57,10 @@ network_changes() {
   cluster_networks | while read -r key name; do
     wanted=$(wanted_networks | network_settings "$key")
     actual=$(actual_settings "$name" 2>/dev/null) || continue
-    if is_renamed "$key" "$name"; then
+    if [[ $name != "$(wanted_name "$key")" ]]; then
       [[ ! $(docker ps --all --quiet --filter={network="$name",label=com.docker.compose.project="$project"}) ]] ||
         echo "The network $key still has name: $name"
-    elif [[ $wanted != *'external: true'* ]]; then
+    elif [[ $wanted != *'network external: true'* ]]; then
       automatic=$(grep -E '^(attachable|subnet|gateway):' <<<"$actual" | grep -vxF "$(network_settings "$key" <<<"$earlier_networks")")
       grep -vxF "$actual" <<<"$wanted" | sed "s/^/The network $key lacks /"
       grep -vxF "$(printf '%s\n' "$wanted" "$defaults" "$automatic")" <<<"$actual" |
@@ -71,7 +74,7 @@ network_changes() {
 remove_renamed_networks() {
   local key name
   cluster_networks | while read -r key name; do
-    is_renamed "$key" "$name" && [[ ! $(docker ps --all --quiet --filter=network="$name") ]] || continue
+    [[ $name != "$(wanted_name "$key")" && ! $(docker ps --all --quiet --filter=network="$name") ]] || continue
     [[ $(actual_settings "$name" 2>/dev/null)$'\n' != *"com.docker.compose.project: $project"$'\n'* ]] || quietly docker network rm "$name"
   done
 }

@@ -18,7 +18,7 @@ func TestChangesOfNetworks(t *testing.T) {
 		subnet = "ipam: {config: [{subnet: 10.213.77.0/24}]}, "
 		option = "driver_opts: {com.docker.network.driver.mtu: '1400'}, "
 	)
-	labels := `labels: {price: '$$5, "it''s" a\b', lines: "one\ntwo: 2\n", long: ` + strings.Repeat("word ", 40) + "}, "
+	labels := `labels: {name: a, price: '$$5, "it''s" a\b', lines: "one\ntwo: 2\n", long: ` + strings.Repeat("word ", 40) + "}, "
 	name := "name: " + c.name + "-custom"
 	configure := func(settings string) {
 		c.write(filepath.Join(c.root, "docker-compose.override.yml"), "networks: {daemons: {"+labels+settings+"}}")

@@ -134,7 +134,7 @@ const fakeNetwork = `config=$'networks:\n  bus:'"$1"$'\n  peers:\n    driver: ma
 docker() { if [[ $2 == ls ]]; then echo p_bus p_bus; else echo id; fi; }
 actual_settings() {
   echo 'mtu: 1400'
-  [[ $1 == id ]] || { [[ $1 == p_bus ]] && printf '%s\n' 'name: p_bus' 'internal: true' 'subnet: 10.0.0.0/24'; }
+  [[ $1 == id ]] || { [[ $1 == p_bus ]] && printf '%s\n' 'network name: p_bus' 'internal: true' 'subnet: 10.0.0.0/24'; }
 }
 earlier_networks=$2
 network_changes || true`
@@ -148,8 +148,10 @@ func TestScriptsFindChangedNetworks(t *testing.T) {
 		{internal + "\n    ipam:\n      config:\n        - subnet: 10.1.0.0/24", "", "lacks subnet: 10.1.0.0/24"},
 		{internal, "bus subnet: 10.0.0.0/24", "still has subnet: 10.0.0.0/24"},
 		{internal, "bus subnet: 10.1.0.0/24\npeers subnet: 10.0.0.0/24", ""},
-		{internal + "\n    name: other", "bus name: p_bus", "still has name: p_bus"},
+		{internal + "\n    name: other", "bus network name: p_bus", "still has name: p_bus"},
 		{"\n    name: p_bus\n    external: true", "", ""},
+		{internal + "\n    labels:\n      name: a", "", "bus lacks name: a"},
+		{internal + "\n    labels:\n      external: 'true'", "", "bus lacks external: true"},
 		{" {}", "", "still has internal: true"},
 	} {
 		out, err := runSteps(t, fakeNetwork, c.config, c.earlier)
