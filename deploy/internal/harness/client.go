@@ -25,22 +25,34 @@ const (
 	askWithin  = 2 * time.Second // one try of a readiness read
 )
 
+// FastReconnect is an option for a client of a process that is still starting. By default, gRPC waits for
+// a second after a refused connection.
+var FastReconnect = grpc.WithConnectParams(grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: pollEvery, Multiplier: 1.2, MaxDelay: 100 * time.Millisecond},
+	MinConnectTimeout: 20 * time.Second, // gRPC's default
+})
+
 // Client returns a client of the given endpoints, of all of them if none are
 // given. The caller closes it.
 func (c *Cluster) Client(endpoints ...string) (*clientv3.Client, error) {
 	if len(endpoints) == 0 {
 		endpoints = c.Endpoints()
 	}
+	return c.dial(endpoints)
+}
+
+func (c *Cluster) dial(endpoints []string, options ...grpc.DialOption) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{
 		Endpoints:   endpoints,
 		TLS:         c.opts.TLS,
 		DialTimeout: dialWithin,
+		DialOptions: options,
 		Logger:      zap.NewNop(),
 	})
 }
 
 func (c *Cluster) waitServes(ctx context.Context, endpoint string) error {
-	cl, err := c.Client(endpoint)
+	cl, err := c.dial([]string{endpoint}, FastReconnect)
 	if err != nil {
 		return err
 	}
@@ -137,10 +149,7 @@ func (c *Cluster) WaitHealthy(ctx context.Context, name string) error {
 			return true, conn.Close()
 		})
 	}
-	// gRPC would wait a second after the first try, which a process that has just
-	// been started refuses.
-	again := grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond}, MinConnectTimeout: askWithin}
-	conn, err := grpc.NewClient(p.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(again))
+	conn, err := grpc.NewClient(p.Address, grpc.WithTransportCredentials(insecure.NewCredentials()), FastReconnect)
 	if err != nil {
 		return err
 	}

@@ -30,12 +30,14 @@
 // daemon of a split cluster with its recorded command line, as an operator would. The new process is a
 // child of the harness.
 //
+// Spawn starts a single process outside any cluster.
+//
 // # Invariants
 //
 //  1. Every wait takes a context and also has a timeout (readyWithin, exitWithin).
 //  2. Readiness is always observed, through the ready message or a linearizable read. The harness never
 //     assumes it after a fixed delay.
 //  3. No process outlives Close.
-//  4. One goroutine, locked to its thread, starts all processes of a cluster. This is necessary because
-//     Linux sends the parent-death signal when the forking thread exits, not the forking process.
+//  4. The goroutine that starts a process stays locked to its thread until the process exits. This is necessary
+//     because Linux sends the parent-death signal when the forking thread exits, not the forking process.
 package harness

@@ -72,7 +72,7 @@ func (c *Cluster) join(ctx context.Context, first int, members []*pb.Member) (Me
 	if err != nil {
 		return m, err
 	}
-	cl, err := c.Client(m.Endpoint)
+	cl, err := c.dial([]string{m.Endpoint}, FastReconnect)
 	if err != nil {
 		return m, err
 	}

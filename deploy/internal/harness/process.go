@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -31,30 +30,36 @@ type Process struct {
 	LogPath string // empty for a daemon of split that its supervisor started
 }
 
-// process is a Process that can be waited for: our own child (done is closed at
-// its end), or a daemon of split, child of the supervisor (done is nil).
+// process is a Process that the harness controls: its own child, or a child of the supervisor of a split cluster.
 type process struct {
 	Process
 	argv   []string
-	within []string // see Place.Command
-	done   chan struct{}
-	status int         // the exit status; valid once done is closed
+	within []string    // see Place.Command
+	child  *Child      // nil for a child of the supervisor, and before the start
 	told   atomic.Bool // to end, by the test
 }
 
+// start runs p.argv in dir with further variables, and appends its output to dir/NAME.log.
+func (p *process) start(dir string, env []string) (err error) {
+	argv := slices.Concat(p.within, p.argv)
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), env...)
+	p.LogPath = filepath.Join(dir, p.Name+".log")
+	p.child, err = Spawn(cmd, p.LogPath)
+	if err != nil {
+		return fmt.Errorf("start process %s: %w", p.Name, err)
+	}
+	p.PID = cmd.Process.Pid
+	p.Command = strings.Join(p.argv, " ")
+	return nil
+}
+
 func (p *process) running() bool {
-	if p.PID == 0 {
-		return false
+	if p.child != nil {
+		return !p.child.Exited()
 	}
-	if p.done != nil {
-		select {
-		case <-p.done:
-			return false
-		default:
-			return true
-		}
-	}
-	return pidRunning(p.PID)
+	return p.PID != 0 && pidRunning(p.PID)
 }
 
 func (p *process) signal(sig syscall.Signal) error {
@@ -71,55 +76,6 @@ func (p *process) waitExit(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, exitWithin)
 	defer cancel()
 	return waitFor(ctx, "exit of process "+p.Name, func() (bool, error) { return !p.running(), nil })
-}
-
-// starter forks the processes of one cluster from one thread that lives as long
-// as the cluster (see invariant 4).
-type starter struct {
-	requests chan func()
-	env      []string // added to the environment of every process
-}
-
-func newStarter() *starter {
-	s := &starter{requests: make(chan func())}
-	go func() {
-		runtime.LockOSThread()
-		for f := range s.requests {
-			f()
-		}
-	}()
-	return s
-}
-
-func (s *starter) close() { close(s.requests) }
-
-// start runs p.argv, its output appended to dir/name.log.
-func (s *starter) start(p *process, dir string) error {
-	p.LogPath = filepath.Join(dir, p.Name+".log")
-	out, err := os.OpenFile(p.LogPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return fmt.Errorf("open log of process %s: %w", p.Name, err)
-	}
-	defer out.Close()
-	argv := slices.Concat(p.within, p.argv)
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = out, out, dir
-	cmd.Env = append(os.Environ(), s.env...)
-	cmd.SysProcAttr = processAttr()
-	started := make(chan error, 1)
-	s.requests <- func() { started <- cmd.Start() }
-	if err := <-started; err != nil {
-		return fmt.Errorf("start process %s: %w", p.Name, err)
-	}
-	p.PID, p.Command = cmd.Process.Pid, strings.Join(p.argv, " ")
-	done := make(chan struct{})
-	p.done = done
-	go func() {
-		_ = cmd.Wait() // cmd.ProcessState has the result
-		p.status = cmd.ProcessState.ExitCode()
-		close(done)
-	}()
-	return nil
 }
 
 // waitFor polls cond until it holds, ctx ends or cond fails for good.
