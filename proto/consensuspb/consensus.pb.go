@@ -1227,9 +1227,7 @@ type DeliverProgress struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Applied *logpb.LogID           `protobuf:"bytes,1,opt,name=applied,proto3" json:"applied,omitempty"`
 	// Synced survives a power cut; the log is truncated below it at most.
-	Synced *logpb.LogID `protobuf:"bytes,2,opt,name=synced,proto3" json:"synced,omitempty"`
-	// Standby is true while nobody waits for the store, so it may receive its entries late and in batches.
-	Standby       bool `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
+	Synced        *logpb.LogID `protobuf:"bytes,2,opt,name=synced,proto3" json:"synced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1276,13 +1274,6 @@ func (x *DeliverProgress) GetSynced() *logpb.LogID {
 		return x.Synced
 	}
 	return nil
-}
-
-func (x *DeliverProgress) GetStandby() bool {
-	if x != nil {
-		return x.Standby
-	}
-	return false
 }
 
 type DeliverResponse struct {
@@ -2465,11 +2456,10 @@ const file_consensuspb_consensus_proto_rawDesc = "" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\x03 \x01(\x04R\ahistory\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\x8b\x01\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"w\n" +
 	"\x0fDeliverProgress\x12/\n" +
 	"\aapplied\x18\x01 \x01(\v2\x15.quartet.log.v1.LogIDR\aapplied\x12-\n" +
-	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06synced\x12\x18\n" +
-	"\astandby\x18\x03 \x01(\bR\astandby\"\xff\x02\n" +
+	"\x06synced\x18\x02 \x01(\v2\x15.quartet.log.v1.LogIDR\x06syncedJ\x04\b\x03\x10\x04\"\xff\x02\n" +
 	"\x0fDeliverResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +

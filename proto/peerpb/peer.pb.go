@@ -182,10 +182,8 @@ type Report struct {
 	// Committed is the last entry that the member knows to be committed.
 	Committed *logpb.LogID `protobuf:"bytes,17,opt,name=committed,proto3" json:"committed,omitempty"`
 	// Lineage describes the member's whole log. It is set in the first message of a stream, and in the first after a change.
-	Lineage *logpb.Lineage `protobuf:"bytes,19,opt,name=lineage,proto3" json:"lineage,omitempty"`
-	LogRoom uint64         `protobuf:"varint,20,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // in bytes; 0 if the log's disk is nearly full
-	// Standby is true while the member's only store is on standby. The leader may then delay the member's appends.
-	Standby       bool `protobuf:"varint,21,opt,name=standby,proto3" json:"standby,omitempty"`
+	Lineage       *logpb.Lineage `protobuf:"bytes,19,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	LogRoom       uint64         `protobuf:"varint,20,opt,name=log_room,json=logRoom,proto3" json:"log_room,omitempty"` // in bytes; 0 if the log's disk is nearly full
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -353,13 +351,6 @@ func (x *Report) GetLogRoom() uint64 {
 	return 0
 }
 
-func (x *Report) GetStandby() bool {
-	if x != nil {
-		return x.Standby
-	}
-	return false
-}
-
 type SendResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -411,7 +402,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x18\n" +
 	"\ahistory\x18\a \x01(\x04R\ahistory\x12\x15\n" +
 	"\x06to_log\x18\b \x01(\x04R\x05toLog\x12\x12\n" +
-	"\x04seed\x18\t \x01(\x04R\x04seed\"\xa0\x05\n" +
+	"\x04seed\x18\t \x01(\x04R\x04seed\"\x8c\x05\n" +
 	"\x06Report\x12%\n" +
 	"\x0estore_attached\x18\x01 \x01(\bR\rstoreAttached\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x04R\aapplied\x12\x16\n" +
@@ -432,8 +423,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\fflapping_for\x18\x10 \x01(\x03R\vflappingFor\x123\n" +
 	"\tcommitted\x18\x11 \x01(\v2\x15.quartet.log.v1.LogIDR\tcommitted\x121\n" +
 	"\alineage\x18\x13 \x01(\v2\x17.quartet.log.v1.LineageR\alineage\x12\x19\n" +
-	"\blog_room\x18\x14 \x01(\x04R\alogRoom\x12\x18\n" +
-	"\astandby\x18\x15 \x01(\bR\astandbyJ\x04\b\x12\x10\x13\"\x0e\n" +
+	"\blog_room\x18\x14 \x01(\x04R\alogRoomJ\x04\b\x12\x10\x13J\x04\b\x15\x10\x16\"\x0e\n" +
 	"\fSendResponse2J\n" +
 	"\x04Peer\x12B\n" +
 	"\x04Send\x12\x19.quartet.peer.v1.Messages\x1a\x1d.quartet.peer.v1.SendResponse(\x01B,Z*github.com/quartet-kv/quartet/proto/peerpbb\x06proto3"

@@ -8,8 +8,7 @@
 // the log if its store is behind the ring. It sends batches that are limited in bytes and in entries.
 //
 // In the other direction, each store reports the indexes that it has applied and synced. The synced index
-// limits the truncation of the log. A store also reports whether it is on standby. Its stream then collects the entries
-// for standbyPause before it sends them. A full batch, a change of the State and the end of the standby end that pause.
+// limits the truncation of the log.
 //
 // # Invariants
 //

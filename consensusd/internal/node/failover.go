@@ -114,8 +114,8 @@ func (n *Node) campaignEarly() {
 // onPreVote handles a pre-vote request. During a failover, a member supports only a candidate with a newer log, or
 // with an equal log and a lower ID. Two candidates therefore do not split the vote, whatever the round trip takes.
 //
-// A candidate with an older log starts a failover at a follower whose leader has been silent for an election timeout. A member
-// on standby often lacks the last entry, and the election would otherwise wait for the random timeout of another member.
+// A candidate with an older log starts a failover at a follower whose leader has been silent for an election timeout. The
+// election would otherwise wait for the random timeout of another member.
 func (n *Node) onPreVote(m *raftpb.Message) {
 	lastTerm, err := n.deps.Storage.Term(n.last)
 	if err != nil {

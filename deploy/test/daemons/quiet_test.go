@@ -44,25 +44,13 @@ func withBus(t *testing.T, size int, test func(*testing.T, *testCluster)) {
 	})
 }
 
-// writeUntilStandby writes until the stores of all followers are on standby, and therefore quiet.
-func (c *testCluster) writeUntilStandby(t *testing.T, conn *grpc.ClientConn) {
+// writeUntilQuiet writes until the gateways get their events from the bus. Only the publisher's store then builds events.
+func writeUntilQuiet(t *testing.T, conn *grpc.ClientConn, gateways ...*gateway) {
 	t.Helper()
-	eventually(t, "all followers are on standby", func() bool { return putOnStandby(t, conn, c.members[1:]...) })
-}
-
-// putOnStandby makes a put, and reports whether the stores of some members have all applied it on standby.
-func putOnStandby(t *testing.T, conn *grpc.ClientConn, members ...*member) bool {
-	t.Helper()
-	const metric = "quartet_stored_standby_entries_total"
-	before := map[*member]int{}
-	for _, m := range members {
-		before[m] = sumOfSeries(t, m.metrics, metric)
-	}
-	revision := put(t, conn, "other", "")
-	time.Sleep(90 * time.Millisecond) // simulated; fewer puts fill the time until a standby
-	return !slices.ContainsFunc(members, func(m *member) bool {
-		eventually(t, "the store has the put", func() bool { return m.appliedRevision(t) == revision })
-		return sumOfSeries(t, m.metrics, metric) == before[m]
+	eventually(t, "no gateway follows a store", func() bool {
+		put(t, conn, "other", "")
+		time.Sleep(100 * time.Millisecond) // simulated
+		return !slices.ContainsFunc(gateways, func(g *gateway) bool { return len(g.followedStores()) > 0 })
 	})
 }
 
@@ -136,7 +124,7 @@ func TestQuietStoreResendsEventsThatItHasPurged(t *testing.T) {
 			withBus(t, row.size, func(t *testing.T, c *testCluster) {
 				watcher := c.gateway(t, pinnedTo("m1"))
 				o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), watcher, 10)
-				c.writeUntilStandby(t, o.writer)
+				writeUntilQuiet(t, o.writer, watcher)
 				c.bus.down.Store(true)
 				c.calls.block(storepb.Store_Follow_FullMethodName+"|"+storepb.Handover_Report_FullMethodName, errBlocked)
 				o.writeAndCompact(t, 300) // more batches than a store completes at once
@@ -155,8 +143,9 @@ func TestQuietStoreResendsEventsThatItHasPurged(t *testing.T) {
 func TestPurgeWaitsForALateGatewayWhoseEventsExceedTheRing(t *testing.T) {
 	const reportPeriod = 2 * time.Second
 	withBus(t, 3, func(t *testing.T, c *testCluster) {
-		o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1")), 1<<20)
-		c.writeUntilStandby(t, o.writer)
+		watcher := c.gateway(t, pinnedTo("m1"))
+		o := watchOverwrites(t, c.gateway(t, pinnedTo("m0")), watcher, 1<<20)
+		writeUntilQuiet(t, o.writer, watcher)
 		c.bus.down.Store(true)
 		c.calls.block(storepb.Store_Follow_FullMethodName, errBlocked)
 		o.writeAndCompact(t, 40)
@@ -176,7 +165,7 @@ func TestGatewaysFollowTheirOwnStoresWhileTheBusIsDown(t *testing.T) {
 	withBus(t, 3, func(t *testing.T, c *testCluster) {
 		gateways := []*gateway{c.gateway(t, pinnedTo("m0")), c.gateway(t, pinnedTo("m1")), c.gateway(t, pinnedTo("m2"))}
 		o := watchOverwrites(t, gateways[0], gateways[1], 10)
-		c.writeUntilStandby(t, o.writer)
+		writeUntilQuiet(t, o.writer, gateways...)
 		c.bus.down.Store(true)
 		for i, g := range gateways {
 			eventually(t, "the gateway follows its own store", func() bool {
@@ -192,7 +181,7 @@ func TestGatewaysFollowTheirOwnStoresWhileTheBusIsDown(t *testing.T) {
 			t.Errorf("an event from a followed store took %v of simulated time", took)
 		}
 		c.bus.down.Store(false)
-		c.writeUntilStandby(t, o.writer)
+		writeUntilQuiet(t, o.writer, gateways...)
 	})
 }
 
@@ -200,7 +189,7 @@ func TestSilentGatewayDelaysThePurgeOfLargeEventsBriefly(t *testing.T) {
 	withBus(t, 3, func(t *testing.T, c *testCluster) {
 		silent := c.gateway(t, pinnedTo("m2"))
 		o := &overwrites{writer: c.gateway(t, pinnedTo("m0")).conn(t), padding: strings.Repeat("v", 1<<20)}
-		c.writeUntilStandby(t, o.writer)
+		writeUntilQuiet(t, o.writer, silent)
 		if took := awaitPurge(t, o.writeAndCompact(t, 10), c.members...); took > 5*time.Second {
 			t.Errorf("the purge of events that all gateways have received took %v", took)
 		}

@@ -1,9 +1,6 @@
 package simulation
 
-import (
-	"time"
-	_ "unsafe" // for go:linkname
-)
+import _ "unsafe" // for go:linkname
 
 // These variables are limits of the daemons. They are not exported, because no user may change them.
 var (
@@ -23,10 +20,6 @@ var (
 	previewChangesMax int
 	//go:linkname shareBytesMax github.com/quartet-kv/quartet/services/lib/keyspace.shareBytesMax
 	shareBytesMax int64
-	//go:linkname unusedMin github.com/quartet-kv/quartet/stored/internal/pipeline.unusedMin
-	unusedMin time.Duration
-	//go:linkname roundTripMax github.com/quartet-kv/quartet/stored/internal/pipeline.roundTripMax
-	roundTripMax time.Duration
 )
 
 // apply sets the limits for the whole process. No daemon may have started.
@@ -39,10 +32,6 @@ func (b bounds) apply() {
 	lower("writebackBytes", &writebackBytes, b.WritebackBytes)
 	lower("previewChangesMax", &previewChangesMax, b.PreviewChanges)
 	lower("shareBytesMax", &shareBytesMax, b.KeyspaceShareBytes)
-	if b.EagerStandby {
-		lower("unusedMin", &unusedMin, 100*time.Millisecond)
-		lower("roundTripMax", &roundTripMax, time.Second)
-	}
 }
 
 // lower sets a limit, unless value is 0. The linker accepts a name that does not exist, and the limit is then 0.

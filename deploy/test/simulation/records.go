@@ -38,8 +38,6 @@ func (m *machine) examine(r slog.Record) {
 		}
 	case "the store has not responded; this member now votes without it":
 		w.journal.count("a member votes without its store")
-	case "the store is on standby":
-		w.journal.count("a store goes on standby")
 	case "read the events of incomplete batches from the history":
 		w.journal.count("a quiet store completes its ring")
 	case "no store has the missing changes in memory; asking for a summary of their keys":

@@ -103,8 +103,6 @@ type bounds struct {
 	Leaderships, StatedLeaderships, Disputes, PreviewChanges int
 	WritebackBytes, CacheCommittedBytes, KeyspaceShareBytes  int64
 	TruncateEntries                                          uint64
-	// EagerStandby lets stores with a bus go on standby between two calls, however distant they are.
-	EagerStandby bool
 }
 
 func pick[T any](r *rand.Rand, choices ...T) T { return choices[r.IntN(len(choices))] }
@@ -179,7 +177,6 @@ func (s *settings) extend(r *rand.Rand) {
 	s.CompressesBus = r.IntN(2) == 0
 	s.Cramped = r.IntN(4) == 0
 	s.InitialKeys = r.IntN(3) == 0
-	s.Bounds.EagerStandby = r.IntN(4) > 0
 }
 
 // chooseLimits draws the disk of the Raft log, its limits and the bounds.

@@ -52,7 +52,7 @@ func TestPositionIsSyncedOnlyAfterTheDiskHasSucceeded(t *testing.T) {
 				t.Helper()
 				synctest.Wait()
 				stream := &firstReport{}
-				(&reporter{Pipeline: p.Pipeline, stream: stream}).run(ctx)
+				p.report(ctx, stream)
 				if stream.progress.Synced.GetIndex() != index || len(waited) != int(index) || len(announced) != int(index) {
 					t.Errorf("%s: report %v, %d ended waits and %d calls of Synced; want %d", when, stream.progress, len(waited), len(announced), index)
 				}
