@@ -25,6 +25,8 @@ const (
 	capacityReadConns = 4
 	// Each gateway has capacityWatchConns connections, each with one watcher of that gateway's prefix.
 	capacityWatchConns = 1000
+	// capacityDialers is the number of connections that are opened at a time.
+	capacityDialers = 16
 )
 
 var capacityGateways = []int{1, 2, 4}
@@ -44,6 +46,8 @@ func capacityFigures() (figures []score) {
 // capacityTrial holds the clients of the gateways that have been started.
 type capacityTrial struct {
 	*trial
+	keys      int
+	watchers  int                  // of each gateway
 	readers   [][]*grpc.ClientConn // by gateway
 	audiences []*audience          // by gateway
 }
@@ -52,8 +56,8 @@ type capacityTrial struct {
 // Every gateway brings the same number of clients, and one writer that waits until all its watchers have the last event.
 // So each event is one write to a socket, however the writers coincide.
 func runCapacityScenario(ctx context.Context, t *trial) (values []float64) {
-	loadPods(ctx, t, capacityKeys, podValueBytes)
-	c := &capacityTrial{trial: t}
+	c := &capacityTrial{trial: t, keys: capacityKeys / t.card.shrink, watchers: capacityWatchConns / t.card.shrink}
+	loadPods(ctx, t, c.keys, podValueBytes)
 	for _, gateways := range capacityGateways {
 		for t.err == nil && len(c.readers) < gateways {
 			t.err = c.addGateway(ctx)
@@ -65,7 +69,7 @@ func runCapacityScenario(ctx context.Context, t *trial) (values []float64) {
 			values = append(values, math.NaN(), math.NaN())
 			continue
 		}
-		values = append(values, c.saturate(ctx, bench.Config{Conns: 1, Clients: gateways}, capacityWatchConns,
+		values = append(values, c.saturate(ctx, bench.Config{Conns: 1, Clients: gateways}, c.watchers,
 			func(ctx context.Context, l *bench.Load, worker int) error {
 				return c.audiences[worker].publish(ctx, l.Client(worker), randomValue(podValueBytes))
 			})...)
@@ -79,10 +83,10 @@ func (c *capacityTrial) addGateway(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	watchers := newAudience(fmt.Sprintf("%s%d/", fleetPrefix, len(c.audiences)))
+	watchers := newAudience(fmt.Sprintf("/fleet/%d/", len(c.audiences)))
 	c.audiences = append(c.audiences, watchers)
-	conns := make([]*grpc.ClientConn, capacityWatchConns)
-	err = bench.Times(ctx, len(conns), fleetDialers, func(_ context.Context, n int) (err error) {
+	conns := make([]*grpc.ClientConn, c.watchers)
+	err = bench.Times(ctx, len(conns), capacityDialers, func(_ context.Context, n int) (err error) {
 		if conns[n], err = dialUndecoded(ctx, f.endpoint); err != nil {
 			return err
 		}
@@ -96,8 +100,8 @@ func (c *capacityTrial) addGateway(ctx context.Context) error {
 		return err
 	}
 	c.readers = append(c.readers, conns[:capacityReadConns])
-	err = bench.Times(ctx, capacityWarmPasses*capacityKeys, capacityReaders, func(ctx context.Context, n int) error {
-		return getUndecoded(ctx, conns[0], n%capacityKeys, true)
+	err = bench.Times(ctx, capacityWarmPasses*c.keys, capacityReaders, func(ctx context.Context, n int) error {
+		return getUndecoded(ctx, conns[0], n%c.keys, true)
 	})
 	return errors.Join(err, c.cluster.LimitCPU(capacityCores, f.process))
 }
@@ -105,7 +109,7 @@ func (c *capacityTrial) addGateway(ctx context.Context) error {
 func (c *capacityTrial) get(serializable bool) operation {
 	return func(ctx context.Context, _ *bench.Load, worker int) error {
 		conn := c.readers[worker/capacityReaders][worker%capacityReadConns]
-		return getUndecoded(ctx, conn, rand.IntN(capacityKeys), serializable)
+		return getUndecoded(ctx, conn, rand.IntN(c.keys), serializable)
 	}
 }
 

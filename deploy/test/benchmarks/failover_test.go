@@ -1,11 +1,8 @@
 package main
 
 import (
-	"log/slog"
 	"testing"
 	"time"
-
-	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestLongestGap(t *testing.T) {
@@ -32,16 +29,5 @@ func TestLongestGap(t *testing.T) {
 func TestOneFailureAmongTheRoundsIsReported(t *testing.T) {
 	if got := (score{summed: true}).reduce([][]float64{{0}, {1}, {0}}, 0); got != 1 {
 		t.Errorf("got %v, want 1", got)
-	}
-}
-
-func TestFailoverScenarioKillsTheLeader(t *testing.T) {
-	tier.Long.Require(t)
-	c := defaultScorecard()
-	c.TargetList, c.scenarios, c.rounds = "compact", []string{"failover"}, 1
-	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))
-	must(t, err)
-	if gap := lines[0].values[presentColumn]; !(gap > 0) {
-		t.Errorf("the longest time without a put is %v s", gap)
 	}
 }

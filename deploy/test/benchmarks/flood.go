@@ -85,9 +85,10 @@ func (t *trial) flood(ctx context.Context, cfg bench.Config, op operation) []flo
 	t.pause(ctx) // stopping a pulse discards its unfinished calls
 	near.updates.stop()
 	far.updates.stop()
-	a, b := near.updates.spreads(began, ended)[during], far.updates.spreads(began, ended)[during]
+	nearP99, nearFailed := near.updates.between(began, ended)
+	farP99, farFailed := far.updates.between(began, ended)
 	return []float64{
-		bench.Micros(a.P99) / 1000, bench.Micros(b.P99) / 1000, float64(a.Failed + b.Failed), float64(near.lost.Load() + far.lost.Load()),
+		bench.Micros(nearP99) / 1000, bench.Micros(farP99) / 1000, float64(nearFailed + farFailed), float64(near.lost.Load() + far.lost.Load()),
 		float64(r.Ops-failed.Load()) / r.Took.Seconds(), float64(failed.Load()),
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestFloodFailsNoRequestAndLosesNoLease(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	c := defaultScorecard()
 	c.TargetList, c.scenarios, c.rounds, c.duration = "compact", []string{"flood"}, 1, 2*quietLeaseSeconds*time.Second
 	lines, err := runScorecard(t.Context(), c, slog.New(slog.DiscardHandler))

@@ -68,7 +68,7 @@ func TestCostsStayWithinTheBaseline(t *testing.T) {
 
 // TestCPUStaysWithinTheBaseline measures the CPU of the servers under 500 clients.
 func TestCPUStaysWithinTheBaseline(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Large.Require(t)
 	requireBaselineCores(t)
 	cfg := bench.Config{At: bench.AtLeader, Conns: 10, Clients: 500, Watchers: 1000, Total: 30_000, Keys: 1000, KeySize: 8, ValueSize: 256}
 	eachMode(t, func(t *testing.T, m *meter) {
@@ -93,7 +93,7 @@ func TestCostsOfUncachedPagesStayWithinTheBaseline(t *testing.T) {
 
 // TestCPUOfUncachedPagesStaysWithinTheBaseline measures the CPU of each daemon for the same pages.
 func TestCPUOfUncachedPagesStaysWithinTheBaseline(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Large.Require(t)
 	requireBaselineCores(t)
 	m, pages := startUncachedPages(t)
 	cfg := bench.Config{At: bench.AtLeader, Conns: 1, Clients: listClients, Total: 150}

@@ -20,6 +20,7 @@ import (
 const (
 	apiServers         = 3 // each has one connection and one watch
 	listClients        = 4
+	pageKeys           = 500
 	compactionInterval = 10 * time.Second
 	preloadClients     = 100
 )
@@ -40,24 +41,26 @@ var (
 	generatedPods = dataset{pods.Key, func(n, version int) string { return string(pods.Encode(n, version)) }}
 )
 
-func kubernetesFigures(data string) []score {
-	steady, pages := data+": 500 updates per second, 50 clients", data+": pages of 500, 4 clients"
-	return []score{
-		{workload: steady, measure: "CPU, µs per update"},
-		{workload: steady, measure: "p99, ms"},
-		{workload: steady, measure: "memory, MiB"},
-		{workload: data + ": updates, 200 clients", measure: "updates per second", higherIsBetter: true},
-		{workload: pages, measure: "pages per second", higherIsBetter: true},
-		{workload: pages, measure: "CPU, ms per page"},
-		{workload: pages, measure: "memory, MiB"},
-		{workload: data + ": after these loads", measure: "data directories, MiB"},
-	}
+const (
+	steadyPodsTitle = "pods: 500 updates per second, 50 clients"
+	podPagesTitle   = "pods: pages of 500, 4 clients"
+)
+
+var podsFigures = []score{
+	{workload: steadyPodsTitle, measure: "CPU, µs per update"},
+	{workload: steadyPodsTitle, measure: "p99, ms"},
+	{workload: steadyPodsTitle, measure: "memory, MiB"},
+	{workload: "pods: updates, 200 clients", measure: "updates per second", higherIsBetter: true},
+	{workload: podPagesTitle, measure: "pages per second", higherIsBetter: true},
+	{workload: podPagesTitle, measure: "CPU, ms per page"},
+	{workload: podPagesTitle, measure: "memory, MiB"},
+	{workload: "pods: after these loads", measure: "data directories, MiB"},
 }
 
-// runKubernetes updates and lists the objects while they are watched and compacted.
-func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
+// runPodsScenario updates and lists generated pods while they are watched and compacted.
+func runPodsScenario(ctx context.Context, t *trial) []float64 {
 	keys, at := t.card.objects, t.connectAPIServers()
-	if d.preload(ctx, t, at, keys); t.err != nil {
+	if generatedPods.preload(ctx, t, at, keys); t.err != nil {
 		return nil
 	}
 	stop := t.watchAndCompact(ctx, at, podPrefix)
@@ -66,8 +69,8 @@ func (d dataset) runKubernetes(ctx context.Context, t *trial) []float64 {
 		return t.runAt(ctx, at, cfg, op)
 	}
 	t.pause(ctx)
-	steady := phase(steadyUpdates, d.updateAny(keys))
-	unlimited := phase(unlimitedUpdates, d.updateAny(keys))
+	steady := phase(steadyUpdates, generatedPods.updateAny(keys))
+	unlimited := phase(unlimitedUpdates, generatedPods.updateAny(keys))
 	t.pause(ctx)
 	var listers [listClients]lister
 	pages := phase(bench.Config{Clients: listClients}, func(ctx context.Context, l *bench.Load, worker int) error {

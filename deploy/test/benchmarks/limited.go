@@ -40,7 +40,7 @@ func runLimitedPutScenario(ctx context.Context, t *trial) []float64 {
 }
 
 func runLimitedUpdatesScenario(ctx context.Context, t *trial) []float64 {
-	loaded := randomObjects.preload(ctx, t, t.connectAPIServers(), uncachedKeys)
+	loaded := randomObjects.preload(ctx, t, t.connectAPIServers(), t.uncachedKeys())
 	at, _ := t.connectGateways(ctx)
 	t.settle(ctx, &loaded) // deferred work would use up the quota
 	if t.err != nil {
@@ -48,7 +48,7 @@ func runLimitedUpdatesScenario(ctx context.Context, t *trial) []float64 {
 	}
 	stop := t.watchAndCompact(ctx, at, podPrefix)
 	defer stop()
-	return t.runLimited(ctx, at, unlimitedUpdates, randomObjects.updateAny(uncachedKeys))
+	return t.runLimited(ctx, at, unlimitedUpdates, randomObjects.updateAny(t.uncachedKeys()))
 }
 
 // runLimited limits each member to memberCores, and runs a workload. It returns the values of limitedFigures.

@@ -8,19 +8,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestLimitedScenariosPutEachMemberIntoOneCgroup(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	if os.Geteuid() != 0 {
 		t.Skip("creating cgroups needs root")
 	}
-	c := defaultScorecard()
-	c.duration = time.Second
+	t.Parallel()
+	c := smallScorecard()
 	for _, name := range []string{"limited-put", "limited-updates"} {
 		s := scenarios[slices.Index(scenarioNames(), name)]
 		run := s.run
@@ -30,7 +29,7 @@ func TestLimitedScenariosPutEachMemberIntoOneCgroup(t *testing.T) {
 			return values
 		}
 		j := c.trialJob(s, contender{column: presentColumn, kind: harness.Split})
-		results, err := runJobs(t.Context(), &c.Clusters, slog.New(slog.DiscardHandler), 1, []job[[]float64]{j})
+		results, err := runJobs(t.Context(), &c.Clusters, slog.New(slog.DiscardHandler), 1, []job{j})
 		must(t, err)
 		if values := results[0][0]; len(values) != len(s.figures) || !(slices.Min(values) > 0) {
 			t.Errorf("%s measured %v", name, values)

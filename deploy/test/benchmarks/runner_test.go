@@ -14,19 +14,19 @@ import (
 )
 
 func TestFailedJobIsCleanedUpAndSparesTheOthers(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	c, errBroken := bench.Clusters{Members: 1}, errors.New("broken")
 	var started []*fixture
-	measure := func(ctx context.Context, f *fixture) (int, error) {
+	measure := func(ctx context.Context, f *fixture) ([]float64, error) {
 		f.tasks.Go(func() { <-ctx.Done() })
 		if started = append(started, f); len(started) == 2 {
-			return 0, errBroken
+			return nil, errBroken
 		}
-		return len(started), nil
+		return []float64{float64(len(started))}, nil
 	}
-	j := job[int]{"job", c.Options(harness.Compact, nil), measure}
-	results, err := runJobs(t.Context(), &c, slog.New(slog.DiscardHandler), 2, []job[int]{j, j})
-	if !errors.Is(err, errBroken) || !slices.Equal(results[0], []int{1, 3}) || len(results[1]) != 0 {
+	j := job{"job", c.Options(harness.Compact, nil), measure}
+	results, err := runJobs(t.Context(), &c, slog.New(slog.DiscardHandler), 2, []job{j, j})
+	if !errors.Is(err, errBroken) || !slices.Equal(slices.Concat(results[0]...), []float64{1, 3}) || len(results[1]) != 0 {
 		t.Errorf("got %v, %v", results, err)
 	}
 	for i, f := range started {

@@ -47,17 +47,19 @@ var (
 	feedFigures = []score{{workload: "change feed: 500 updates of pods per second", measure: "bytes to each gateway per update"}}
 )
 
+func (t *trial) uncachedKeys() int { return uncachedKeys / t.card.shrink }
+
 func runUncachedPagesScenario(ctx context.Context, t *trial) []float64 {
-	return t.readUncached(ctx, listClients, readAnyPage(uncachedKeys))
+	return t.readUncached(ctx, listClients, readAnyPage(t.uncachedKeys()))
 }
 
 func runUncachedGetsScenario(ctx context.Context, t *trial) []float64 {
-	return t.readUncached(ctx, uncachedGetClients, getAnyPod(uncachedKeys))
+	return t.readUncached(ctx, uncachedGetClients, getAnyPod(t.uncachedKeys()))
 }
 
 // readUncached measures a read of random objects, after a warm-up that fills the caches.
 func (t *trial) readUncached(ctx context.Context, clients int, read operation) []float64 {
-	loaded := randomObjects.preload(ctx, t, t.connectAPIServers(), uncachedKeys)
+	loaded := randomObjects.preload(ctx, t, t.connectAPIServers(), t.uncachedKeys())
 	at, _ := t.connectGateways(ctx)
 	t.settle(ctx, &loaded)
 	t.runAt(ctx, at, bench.Config{Clients: clients, Duration: t.card.duration / 3}, read)
@@ -80,7 +82,7 @@ func readAnyPage(keys int) operation {
 }
 
 func runLargeUpdatesScenario(ctx context.Context, t *trial) []float64 {
-	randomObjects.preload(ctx, t, t.connectAPIServers(), uncachedKeys)
+	randomObjects.preload(ctx, t, t.connectAPIServers(), t.uncachedKeys())
 	at, _ := t.connectGateways(ctx)
 	if t.err != nil {
 		return nil
@@ -88,7 +90,7 @@ func runLargeUpdatesScenario(ctx context.Context, t *trial) []float64 {
 	stop := t.watchAndCompact(ctx, at, podPrefix)
 	defer stop()
 	t.pause(ctx)
-	return t.rateAndCPU(ctx, at, unlimitedUpdates, randomObjects.updateAny(uncachedKeys))
+	return t.rateAndCPU(ctx, at, unlimitedUpdates, randomObjects.updateAny(t.uncachedKeys()))
 }
 
 // runFeedScenario updates pods through the first gateway, and counts the bytes that the other gateways receive.

@@ -1,4 +1,4 @@
-// Package pods generates pods and node leases as Kubernetes stores them in etcd, for benchmarks and tests.
+// Package pods generates pods as Kubernetes stores them in etcd, for benchmarks and tests.
 //
 // Each pod is a replica of one of 800 workloads, whose sizes are skewed. Replicas share their containers, volumes
 // and most managed fields. They differ in names, UIDs, nodes, addresses, container IDs and times.

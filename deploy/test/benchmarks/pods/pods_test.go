@@ -51,14 +51,3 @@ func BenchmarkEncode(b *testing.B) {
 		Encode(n, 0)
 	}
 }
-
-func TestLeasesAreDistinctAndChangeWithEachRenewal(t *testing.T) {
-	keys := make(map[string]bool)
-	for n := 0; n < 200_000; n += 97 {
-		value := EncodeLease(n, 0)
-		if len(value) < 500 || len(value) > 600 || bytes.Equal(value, EncodeLease(n, 1)) || keys[LeaseKey(n)] {
-			t.Fatalf("the lease %s has %d bytes, or equals another one", LeaseKey(n), len(value))
-		}
-		keys[LeaseKey(n)] = true
-	}
-}

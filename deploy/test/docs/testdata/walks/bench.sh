@@ -10,8 +10,6 @@ short="--targets compact --members 1 --rounds 1 --total 20 --conns 2 --clients 2
 grep -q '<svg' figures.svg
 {{performance: scorecard --rounds 3}} --targets compact --members 1 --rounds 1 --scenarios load --load-keys 100 --duration 200ms | grep '^| bulk load'
 {{engines: --compare-engines}} --rounds 1 --total 20 --conns 2 --clients 2 --keys 20 | grep '^| measure | badger | pebble |'
-benchmarks growth --targets compact --of keys --sizes 1000 --last 200ms --svg growth.svg | grep '^| keys'
-grep -q '<svg' growth.svg
 # These commands take long even in short form, so they are only parsed.
 benchmarks() { "$BENCHMARKS" "$@" --help >/dev/null; }
 {{performance: --scenarios capacity}}
