@@ -23,7 +23,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -133,10 +132,6 @@ type Sample struct {
 	serverWritten  int64 // bytes, 0 if unknown
 }
 
-// StartedVariable holds the value of --endpoints when deploy/test/benchmarks runs "quartet bench" against its own cluster.
-// The child then reads the parent's keys, without a sandbox. A flag would break an older --quartet-binary.
-const StartedVariable = "QUARTET_BENCH_STARTED_ENDPOINTS"
-
 // Run starts the clusters of cfg, and returns a row for every workload and cluster. At cfg.Endpoints, Run works under a
 // prefix that must be empty, by default /quartet-bench/. It removes its keys and leases there before it returns, even if
 // ctx is canceled.
@@ -148,9 +143,6 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 	err := cfg.WithBinaries(func(bins *harness.Binaries) (failed error) {
 		var targets []*Target
 		if len(cfg.Endpoints) > 0 {
-			targets = append(targets, &Target{name: "endpoints", Endpoints: cfg.Endpoints})
-		}
-		if len(cfg.Endpoints) > 0 && os.Getenv(StartedVariable) != strings.Join(cfg.Endpoints, ",") {
 			s, err := openSandbox(ctx, cfg)
 			if err != nil {
 				return err
@@ -160,7 +152,7 @@ func Run(ctx context.Context, cfg Config, log *slog.Logger) ([]Row, error) {
 				failed = errors.Join(failed, s.close(ctx))
 			}()
 			log.Info("loading a running cluster", "endpoints", keytext.HidePasswords(strings.Join(cfg.Endpoints, ",")), "prefix", s.root)
-			targets[0].sandbox = s
+			targets = append(targets, &Target{name: "endpoints", Endpoints: cfg.Endpoints, sandbox: s})
 		}
 		for _, kind := range cfg.Targets {
 			opts := cfg.Options(kind, bins)

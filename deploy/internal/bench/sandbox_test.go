@@ -38,7 +38,6 @@ func TestSandbox(t *testing.T) {
 			t.Run("concurrent runs", func(t *testing.T) { checkOneRunGetsThePrefix(t, cfg) })
 			t.Run("overlapping prefixes", func(t *testing.T) { checkOthersKeysSurvive(t, cfg, client) })
 			t.Run("connections", func(t *testing.T) { checkClientIsConnected(t, cfg) })
-			t.Run("child of a benchmark", func(t *testing.T) { checkChildReadsParentsKeys(t, cfg, client) })
 		})
 	}
 }
@@ -137,21 +136,6 @@ func checkOthersKeysSurvive(t *testing.T, cfg Config, client *clientv3.Client) {
 		t.Errorf("the prefix of an application: revision %d after %d, error %v", after, before, err)
 	}
 	must(t, inner.close(t.Context()))
-}
-
-func checkChildReadsParentsKeys(t *testing.T, cfg Config, client *clientv3.Client) {
-	t.Setenv(StartedVariable, strings.Join(cfg.Endpoints, ","))
-	cfg.Workloads = []string{"range-all"}
-	cfg.Conns = 1
-	cfg.Total = 1
-	cfg.Keys = 1
-	_, before := allKeys(t, client)
-	_, err := Run(t.Context(), cfg, slog.New(slog.DiscardHandler))
-	must(t, err)
-	_, after := allKeys(t, client)
-	if after != before {
-		t.Errorf("the child has written %d revisions", after-before)
-	}
 }
 
 func TestCanceledGrantFinishesAndIsRecorded(t *testing.T) {

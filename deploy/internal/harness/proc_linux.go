@@ -79,21 +79,6 @@ func processCPU(pid int) (time.Duration, error) {
 	return time.Duration(sum) * clockTick, nil
 }
 
-// MachineIdle is how long a core has been idle since the machine started, on average. The kernel
-// measures that, whereas it samples the time in use, which a steady rate of calls deceives.
-func MachineIdle() (time.Duration, error) {
-	text, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return 0, err
-	}
-	var user, nice, system, idle, iowait int64
-	if _, err := fmt.Sscanf(string(text), "cpu %d %d %d %d %d", &user, &nice, &system, &idle, &iowait); err != nil {
-		return 0, fmt.Errorf("/proc/stat: %w", err)
-	}
-	cores := max(1, strings.Count(string(text), "\ncpu"))
-	return time.Duration(idle+iowait) * clockTick / time.Duration(cores), nil
-}
-
 func processPeakRSS(pid int) (int64, error) {
 	kb, err := procNumber(pid, "status", "VmHWM")
 	return kb << 10, err
@@ -106,6 +91,15 @@ func processFootprint(pid int) (Footprint, error) {
 	}
 	written, err := procNumber(pid, "io", "write_bytes")
 	return Footprint{AnonBytes: anonKB << 10, WrittenBytes: written}, err
+}
+
+func processActivity(pid int) (Activity, error) {
+	writes, err := procNumber(pid, "io", "syscw")
+	if err != nil {
+		return Activity{}, err
+	}
+	readBytes, err := procNumber(pid, "io", "rchar")
+	return Activity{Writes: writes, ReadBytes: readBytes}, err
 }
 
 // procNumber returns the number that follows "field:" in /proc/<pid>/<file>.

@@ -16,9 +16,6 @@ func pidRunning(pid int) bool { return syscall.Kill(pid, 0) == nil }
 
 func processCPU(int) (time.Duration, error) { return 0, errNoProc }
 
-// MachineIdle is known on Linux only.
-func MachineIdle() (time.Duration, error) { return 0, errNoProc }
-
 func processPeakRSS(int) (int64, error) { return 0, errNoProc }
 
 func pidStopped(int) bool { return true }
@@ -26,5 +23,3 @@ func pidStopped(int) bool { return true }
 func processFootprint(int) (Footprint, error) { return Footprint{}, errNoProc }
 
 func processActivity(int) (Activity, error) { return Activity{}, errNoProc }
-
-func segmentsBetween([]Process) (map[string]int64, error) { return nil, errNoProc }

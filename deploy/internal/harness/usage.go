@@ -80,30 +80,15 @@ func (c *Cluster) bytesOf(part string) (total int64, err error) {
 
 // Activity is what the kernel has counted for one process since the process started.
 type Activity struct {
-	// Segments is the number of TCP segments with data that the process has sent to other processes of the
-	// cluster, on the connections that are open now. One segment can carry several messages.
-	Segments int64
-	// Reads and Writes are the system calls of the read and write families, on files and sockets alike.
-	// The kernel does not count other system calls, such as fdatasync, futex and epoll_wait.
-	Reads, Writes int64
+	// Writes is the number of system calls of the write family, on files and sockets alike.
+	Writes int64
 	// ReadBytes is the number of bytes that the system calls of the read family have returned.
 	ReadBytes int64
-	// ContextSwitches is the sum of the voluntary and involuntary context switches of the existing threads.
-	ContextSwitches int64
 }
 
 // Activities returns the Activity of each running process, by name. Linux only.
 func (c *Cluster) Activities() (map[string]Activity, error) {
-	processes := c.measured()
-	segments, err := segmentsBetween(processes)
-	if err != nil {
-		return nil, fmt.Errorf("counting TCP segments: %w", err)
-	}
-	return perProcess(processes, func(p Process) (Activity, error) {
-		a, err := processActivity(p.PID)
-		a.Segments = segments[p.Name]
-		return a, err
-	})
+	return perProcess(c.measured(), func(p Process) (Activity, error) { return processActivity(p.PID) })
 }
 
 // perProcess returns a reading of each process, by name.

@@ -5,7 +5,6 @@
 //	InOwnNamespaces  reruns a test in new namespaces, where it has the necessary privileges
 //	Network          hosts and the links between them; each direction is controlled separately
 //	Disk             a directory that can be made full, slow or failing
-//	Volume           a file system on a block device with a limited throughput
 //
 // A Host is a network namespace that is connected through a TUN device. The package reads each packet
 // from the sender's device and writes it to the receiver's device, so delay and loss need no kernel
