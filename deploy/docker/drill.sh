@@ -105,6 +105,7 @@ done
 
 echo 'Checking the cluster.'
 open_project "$@"
+require_owner "$new_image"
 read_hashes
 select_split
 gateways=$(running "$gateway")

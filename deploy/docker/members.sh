@@ -11,8 +11,12 @@ select_split() { clients=(quartet); servers=("$gateway"); }
 select_members() { clients=("$@"); servers=("$@"); }
 
 # ask_beside ID ARGUMENT... runs a client command with the credentials of a container, in the network of that container or
-# of "network_of". It uses the new image, because the container may have an older release that lacks the command.
+# of "network_of". If the container has an older image, which may lack the command, it uses a container of the new image.
 ask_beside() {
+  if [[ ! ${network_of-} ]] && has_current_image "$1" "$new_image"; then
+    docker exec "$1" /quartet "${@:2}" 2>&1
+    return
+  fi
   environment_of "$1" | grep -E '^QUARTET_(USER|CACERT|CERT|KEY)=' |
     docker run --rm --env-file=/dev/stdin --volumes-from="$1:ro" --network="container:${network_of:-$1}" --cap-drop=ALL \
       --entrypoint=/quartet "$new_image" "${@:2}" 2>&1

@@ -1,5 +1,5 @@
-# Functions that examine and change the containers of a Compose project. open.sh or up.sh sets their variables:
-# "program" (Compose with its flags), "project", "prefix", "no_deps" and "config" (the output of "compose config").
+# Functions that examine and change the containers of a Compose project. open.sh sets their variables: "program"
+# (Compose with its flags), "compose_release", "project", "prefix", "no_deps" and "config" (the output of "compose config").
 
 : "${WAIT_SECONDS:=600}"
 # A wait that takes this long explains itself once.
@@ -79,7 +79,7 @@ up() {
 }
 
 # dry_run prints what a plain "up" would do. Compose 1.29 has no such flag.
-dry_run() { compose ${compact_runs:+--profile="${prefix}compact"} --dry-run up --no-start 2>&1 || true; }
+dry_run() { [[ $compose_release == 1.* ]] || compose ${compact_runs:+--profile="${prefix}compact"} --dry-run up --no-start 2>&1 || true; }
 
 # are_healthy ID... succeeds if the containers run, and pass Docker's health check.
 are_healthy() { [[ $(docker inspect --format '{{.State.Status}} {{.State.Health.Status}}' "$@" 2>&1 | sort -u) == 'running healthy' ]]; }

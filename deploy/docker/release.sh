@@ -10,12 +10,11 @@ compose_advice="Install the package that matches the source of your Docker:
 # the description of an image, and Compose 1 reads the field after it has stopped the container that it replaces.
 # The version of the API is no criterion, because Podman reports one too. Podman's own version is far below 26.
 require_working_compose() {
-  local version daemon
-  version=$(compose version --short)
-  [[ $version == 1.* ]] || return 0
+  local daemon
+  [[ $compose_release == 1.* ]] || return 0
   daemon=$(docker version --format '{{.Server.Version}}' 2>/dev/null) || return 0
   [[ $daemon =~ ^([0-9]+)\. ]] && ((BASH_REMATCH[1] >= 26)) || return 0
-  fail "Compose $version cannot replace a container on Docker $daemon, and would leave it stopped. Nothing was changed." \
+  fail "Compose $compose_release cannot replace a container on Docker $daemon, and would leave it stopped. Nothing was changed." \
     'You need Compose 2 or later.' "$compose_advice"
 }
 

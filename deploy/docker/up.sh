@@ -1,22 +1,18 @@
 #!/usr/bin/env bash
-# Builds the image and bin/etcdctl. apply.sh then starts or changes the cluster of docker-compose.yml. The arguments go to
-# Compose's "up". With --upgrade, it runs upgrade.sh instead.
+# Builds the image and bin/etcdctl, and then starts or changes the cluster of docker-compose.yml as apply.sh does. The
+# arguments go to Compose's "up". With --upgrade, it acts as upgrade.sh does.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 scripts=deploy/docker
-for part in project owner release; do . "$scripts/$part.sh"; done
+. "$scripts/change.sh"
 
 command -v docker >/dev/null || fail 'Docker is not installed (Debian package docker.io). "make run" needs no Docker.'
-program=(docker compose)
-docker compose version &>/dev/null || program=(docker-compose)
-command -v "${program[0]}" >/dev/null || fail 'Docker Compose is not installed.' "$compose_advice"
+docker compose version &>/dev/null || command -v docker-compose >/dev/null || fail 'Docker Compose is not installed.' "$compose_advice"
 docker ps >/dev/null || fail 'The Docker daemon is unreachable. Start it, and check that your user is in the group docker.'
-require_working_compose
 
-config=$(compose config)
-find_project
+open_project
 image=$new_image
-# The build below moves the image's tag, so the owner and the release are checked first. apply.sh checks both again.
+# The build below moves the image's tag, so the owner and the release are checked first.
 if ! docker image inspect "$image" &>/dev/null; then
   require_owner ''
 elif [[ -e bin ]]; then
@@ -32,7 +28,7 @@ require_recent_release
 
 if go list -m &>/dev/null; then
   echo 'Building bin/quartet and bin/etcdctl. The first build takes some minutes.'
-  make -s build
+  [[ $OSTYPE == linux* && $image == "$built_as" ]] || make -s build # otherwise build.sh builds the same programs
   build=(deploy/docker/build.sh "$image" quartet)
 else
   echo 'Go is missing or cannot read go.work, so the build needs the base image of the Dockerfile.'
@@ -54,5 +50,7 @@ if [[ ! -e bin/etcdctl && $OSTYPE == linux* ]]; then
   docker cp "$container:/usr/local/bin/etcdctl" bin
 fi
 
-[[ ${1-} != --upgrade ]] || { deploy/docker/upgrade.sh; exit; }
-deploy/docker/apply.sh -- "$@"
+require_owner "$image" # without an image, the first check could not read the record
+upgrade=
+[[ ${1-} != --upgrade ]] || { upgrade=yes; set --; }
+change_project "$@"
