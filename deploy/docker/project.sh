@@ -25,7 +25,13 @@ run_once() { compose run --rm -T "$@" 2>&1 | sed -E '/^ *(Creating|Starting|Cont
 # service_config SERVICE prints the service's part of the configuration.
 service_config() { sed -n "/^  $1:\$/,/^  [^ ]/p" <<<"$config"; }
 
-read_hashes() { hashes=$(compose --profile="$prefix"{compact,single,backup} config --hash='*' 2>/dev/null); }
+# read_hashes notes what a current container has: the hash of its service's settings, and the ID of the new image.
+read_hashes() {
+  hashes=$(compose --profile="$prefix"{compact,single,backup} config --hash='*' 2>/dev/null)
+  new_image_id=$(image_id "$new_image") || true
+}
+
+image_id() { docker image inspect --format '{{.Id}}' "$1" 2>/dev/null; }
 
 # volumes prints the key and the name of each volume of the project.
 volumes() { docker volume ls --filter=label=com.docker.compose.project="$project" --format '{{.Label "com.docker.compose.volume"}} {{.Name}}'; }
@@ -43,10 +49,10 @@ list() { describe "$@" | cut -d' ' -f1-3; }
 # has_current_image ID NAME succeeds if a container has the image to which the name now belongs. After the name has moved
 # to another image, Docker shows an ID in its place, but Podman still shows the name.
 has_current_image() {
-  local used current
+  local used current=$new_image_id
   [[ $2 != sha256:* ]] || return 1
   used=$(docker inspect --format '{{.Image}}' "$1" 2>/dev/null) || return 0 # the container is gone
-  current=$(docker image inspect --format '{{.Id}}' "$2" 2>/dev/null) || return 1
+  [[ $2 == "$new_image" ]] || current=$(image_id "$2") || return 1
   [[ ${used#sha256:} == "${current#sha256:}" ]]
 }
 

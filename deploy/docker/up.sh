@@ -13,7 +13,8 @@ docker ps >/dev/null || fail 'The Docker daemon is unreachable. Start it, and ch
 open_project
 image=$new_image
 # The build below moves the image's tag, so the owner and the release are checked first.
-if ! docker image inspect "$image" &>/dev/null; then
+earlier_image=$(image_id "$image") || true
+if [[ ! $earlier_image ]]; then
   require_owner ''
 elif [[ -e bin ]]; then
   require_owner "$image"
@@ -50,7 +51,7 @@ if [[ ! -e bin/etcdctl && $OSTYPE == linux* ]]; then
   docker cp "$container:/usr/local/bin/etcdctl" bin
 fi
 
-require_owner "$image" # without an image, the first check could not read the record
+[[ $earlier_image ]] || require_owner "$image" # without an image, the first check could not read the record
 upgrade=
 [[ ${1-} != --upgrade ]] || { upgrade=yes; set --; }
 change_project "$@"

@@ -104,7 +104,7 @@ func TestScriptsShrinkByTheRecords(t *testing.T) {
 
 // fakeImages has a container of each age, and one with old settings. The name of their image belongs to the image "new".
 // The arguments are the name that "ps" shows for the old container's image, and the prefix of the IDs of "inspect".
-const fakeImages = `shown=$1 algorithm=$2 hashes='stored-1 a stored-2 b stored-3 c'
+const fakeImages = `shown=$1 algorithm=$2 hashes='stored-1 a stored-2 b stored-3 c' new_image=quartet:latest new_image_id=sha256:new
 docker() {
   case $1 in
   ps) printf '%s\n' "old stored-1 running a $shown" 'new stored-2 running b quartet:latest' 'new-3 stored-3 exited z quartet:latest' ;;
