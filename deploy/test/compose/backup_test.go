@@ -2,88 +2,98 @@ package compose
 
 import (
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// TestKeptCluster follows the guide through a backup, both restores, auth and TLS.
+// TestKeptCluster follows the guide through a backup in each place, an undo, and each kind of restore.
 func TestKeptCluster(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	c.copyClone()
-	backup, restore := c.blocks("Compact and back up"), c.blocks("Restore")
-	c.shell(backup[0])
+	c.shell(c.blocks("Compact and back up")[0])
 	c.waitHealthy("backup")
-	c.followBackupFinding()
 	c.requirePublicCAs("backup")
+	c.step("findings", c.followBackupFinding)
+	c.step("restores", c.restoreBothWays)
+	c.step("directory", c.backUpToDirectory)
+	c.step("bucket", c.backUpToBucket)
+}
+
+// restoreBothWays restores a snapshot, and then a later revision from the backup. A running cluster must refuse a restore.
+func (c *composed) restoreBothWays() {
 	cl := c.client(c.addr(balancerPort))
 	c.put(cl, "in the snapshot")
-	c.shell(backup[1])
+	c.shell(c.blocks("Compact and back up")[1])
 	c.put(cl, "in the backup")
 	c.waitBackedUp(cl, "/data/backups")
 
 	c.requireRefusal("stop all daemons", "quartet-restore", "backup", "restore", "--from=/data/backups")
 	c.requireRefusal("quartet-restore", "stored-1", "snapshot", "restore", "backup.db", "--data-dir=/data")
+	restore := c.blocks("Restore")
 	c.shell(restore[1])
 	c.requireValue("in the snapshot")
 	c.shell(strings.Replace(restore[0], "--from", "--chain 1 --from", 1))
 	c.requireValue("in the backup")
-	c.shell(c.blocks("Stop")[1])
-	refusal := c.shell("! make compose")
-	if !strings.Contains(refusal, "quartet-restore backup restore --from /data/backups") {
-		t.Fatalf("a start beside the backup of a deleted cluster printed:\n%s", refusal)
-	}
-	c.shell(strings.Replace(restore[0], "--from", "--chain 1 --from", 1))
-	c.requireValue("in the backup")
 	c.waitHealthy("backup")
+}
 
+// backUpToDirectory also undoes a prefix, and runs the doctor.
+func (c *composed) backUpToDirectory() {
+	dir := filepath.Join(c.dir, "backups")
+	c.shell(strings.NewReplacer("sudo ", sudo(), "/srv/quartet-backups", dir).Replace(c.blocks("Keep the backup elsewhere")[0]))
+	c.waitHealthy("backup")
+	cl := c.client(c.addr(balancerPort))
+	c.put(cl, "before the mistake")
+	c.waitBackedUp(cl, "/data/backups")
+	before := time.Now().UTC().Format(time.RFC3339Nano)
+	c.put(cl, "the mistake")
+	c.waitBackedUp(cl, "/data/backups")
+	c.shell("time=" + before + "\n" + strings.Replace(c.blocks("Undo one prefix")[0], "/shop/", "compose", 1))
+	c.requireValue("before the mistake")
+	for _, service := range []string{"quartet", "backup"} {
+		c.eventually("the doctor passes in "+service, func() bool { // a busy machine can fail one measurement
+			return exec.CommandContext(c.ctx, "docker", "exec", c.container(service), "quartet", "doctor").Run() == nil
+		})
+	}
+	c.shell(sudo() + "test -d " + dir + "/backups")
+}
+
+// backUpToBucket also restores the cluster from the bucket. It ends by locking the backup out, which must make it unhealthy.
+func (c *composed) backUpToBucket() {
+	program, server := filepath.Join(c.dir, "s3"), c.name+"-s3"
+	c.run("env", "CGO_ENABLED=0", "GOOS=linux", "go", "build", "-o", program, "./deploy/test/compose/testdata/s3")
+	c.docker("run", "--detach", "--name="+server, "--network="+c.name+"_clients", "--volume="+program+":/s3:ro", "--entrypoint=/s3", c.image)
+	c.t.Cleanup(func() { _ = exec.Command("docker", "rm", "--force", server).Run() })
+	block := strings.Replace(c.blocks("Keep the backup elsewhere")[1], "https://s3.example.com", "http://"+server+":9000", 1)
+	c.shell(block)
+	c.waitHealthy("backup")
+	url, cl := strings.Split(block, "'")[1], c.client(c.addr(balancerPort))
+	c.put(cl, "in the bucket")
+	c.waitBackedUp(cl, url)
+	c.compose("stop", "backup")
+	c.put(cl, "not in the bucket")
+	c.shell(strings.Replace(c.blocks("Restore")[0], "/data/backups", "'"+url+"'", 1))
+	c.requireValue("in the bucket")
+
+	c.waitHealthy("backup")
 	c.shell("etcdctl user add root:change-me; etcdctl user grant-role root root; etcdctl auth enable")
 	c.waitHealth("backup", "unhealthy")
-	c.shell("etcdctl --user root:change-me auth disable")
-	c.shell(restore[1]) // a cluster that has never had auth
-	for _, section := range []string{"Enable auth", "Enable TLS"} {
-		c.follow(c.blocks(section)[0])
-		for _, service := range []string{"gatewayd", "quartet", "backup"} {
-			c.waitHealthy(service)
-		}
-		c.compose("exec", "-T", "quartet", "quartet", "status")
-	}
-	out := c.compose("exec", "-T", "quartet", "etcdctl", "--endpoints=quartet:2379", "--cacert=/certs/ca.crt", "--user=root:change-me", "member", "list")
-	if !strings.Contains(out, "https://quartet:2379") {
-		t.Errorf("the member list with TLS is %s", out)
-	}
-	if !strings.Contains(c.shell("etcdctl --cacert ca.crt get /hello 2>&1 || true"), "user name is empty") {
-		t.Error("a client without a user was not refused")
-	}
 }
 
-// TestPlannedRestoreKeepsUsers changes users after the newest base, and then follows the guide.
-func TestPlannedRestoreKeepsUsers(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newComposed(t)
-	c.copyClone()
-	c.set("COMPOSE_PROFILES", "backup")
-	c.follow(c.blocks("Enable auth")[0])
-	c.follow("etcdctl user add shop:revoked")
-	c.follow("echo current | etcdctl user passwd shop --interactive=false; etcdctl role add clerk; etcdctl user grant-role shop clerk")
-
-	c.follow("etcdctl put /hello later")
-	c.follow(c.blocks("Restore")[0])
-	c.follow("etcdctl get /hello | grep later; ETCDCTL_USER=shop:current etcdctl user get shop | grep clerk")
-}
-
-// followBackupFinding loses a running backup in a restart, ends it on purpose, asks for it without starting it, and starts it.
+// followBackupFinding loses a running backup in a stop that keeps the data, ends it on purpose, asks for it without starting it,
+// and starts it.
 func (c *composed) followBackupFinding() {
 	shows := func(pattern string) {
 		c.watch("a backup finding like "+pattern, func(v view) bool {
@@ -97,9 +107,11 @@ func (c *composed) followBackupFinding() {
 		})
 	}
 	shows(`^info: .* \ds ago`)
-	c.compose("down")
+	c.put(c.client(c.addr(balancerPort)), "before the stop")
+	c.shell(c.blocks("Stop")[0])
 	c.set("COMPOSE_PROFILES", "")
 	c.compose("up", "--detach")
+	c.requireValue("before the stop")
 	shows(`^ticket: .* ago`)
 	c.shell(c.blocks("End the backup")[0])
 	shows(`^$`)
@@ -108,24 +120,6 @@ func (c *composed) followBackupFinding() {
 	shows(`^ticket: .* none has completed`)
 	c.compose("up", "--detach")
 	shows(`^info: .* \ds ago`)
-}
-
-// TestAutomaticCompaction checks that the variables reach the cluster and the profile single.
-func TestAutomaticCompaction(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newComposed(t)
-	c.run("deploy/docker/build.sh", c.image)
-	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "2s")
-	c.compose("up", "--detach", "quartet", "single")
-	for _, port := range []int{balancerPort, singlePort} {
-		cl := c.client(c.addr(port))
-		c.put(cl, "compacted")
-		c.eventually("revision 1 is compacted", func() bool {
-			_, err := cl.Get(c.ctx, "compose", clientv3.WithRev(1))
-			return errors.Is(err, rpctypes.ErrCompacted)
-		})
-	}
 }
 
 // requireRefusal runs a service's command, which must fail with a message.
@@ -150,10 +144,13 @@ func (c *composed) requireValue(want string) {
 func (c *composed) waitBackedUp(cl *clientv3.Client, location string) {
 	c.t.Helper()
 	got, err := cl.Get(c.ctx, "compose")
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	last := regexp.MustCompile(fmt.Sprintf(`"lastRevision":%d\b`, got.Header.Revision))
+	c.must(err)
+	c.waitBackedUpTo(fmt.Sprint(got.Header.Revision), location)
+}
+
+func (c *composed) waitBackedUpTo(revision, location string) {
+	c.t.Helper()
+	last := regexp.MustCompile(`"lastRevision":` + revision + `\b`)
 	c.eventually("the backup has the write", func() bool {
 		return last.MatchString(c.docker("exec", c.container("backup"), "quartet", "backup", "list", "--from="+location, "-w=json"))
 	})

@@ -77,30 +77,34 @@ const withoutBuildCache = `#!/bin/sh
 exec "$DOCKER" "$@"
 `
 
-// TestMakeCompose repeats the command after each kind of change.
+// TestMakeCompose repeats the command after each kind of change to the clone. It runs the profile single, which starts quickly.
 func TestMakeCompose(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	c.copyClone()
-	if !strings.Contains(c.run("make", "compose"), "compose --profile '*' down") {
+	c.run("rm", "-r", "bin")
+	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "2s")
+	if !strings.Contains(c.run("make", "compose", "ARGS=single"), "compose --profile '*' down") {
 		t.Fatal("the output lacks the command that stops the cluster")
 	}
-	c.shell("bin/etcdctl put /hello world")
+	c.run("bin/etcdctl", "--endpoints="+c.addr(singlePort), "put", "/hello", "world")
+	c.requireCompaction(singlePort)
 
-	state := func() string { return c.compose("ps", "--all", "--quiet") + c.run("ls", "-i", "bin") } // a link changes the inode
+	state := func() string { return c.allContainers() + c.run("ls", "-i", "bin") } // a link changes the inode
 	before := state()
 	c.shell(editNoCode)
 	c.write(filepath.Join(c.root, "uncached/docker"), withoutBuildCache)
-	c.run("sh", "-ec", `chmod +x uncached/docker; DOCKER=$(command -v docker) PATH=$PWD/uncached:$PATH make compose`)
+	c.run("sh", "-ec", `chmod +x uncached/docker; DOCKER=$(command -v docker) PATH=$PWD/uncached:$PATH make compose ARGS=single`)
 	after := state()
 	if after != before {
 		t.Errorf("the containers and programs changed from\n%sto\n%s", before, after)
 	}
 
-	defer c.docker("rmi", "--force", c.imageID())
+	c.docker("tag", c.image, c.image+"-first") // for the clean-up
 	c.write(filepath.Join(c.root, "deploy/cmd/quartet/edit.go"), `package main; func init() { println("new code") }`)
-	c.run("make", "compose")
-	if !strings.Contains(c.docker("logs", c.container("stored-1")), "new code") {
+	c.run("make", "compose", "ARGS=single")
+	if !strings.Contains(c.docker("logs", c.container("single")), "new code") {
 		t.Error("the cluster does not run the edited program")
 	}
 
@@ -110,16 +114,4 @@ func TestMakeCompose(t *testing.T) {
 	if c.imageID() != own {
 		t.Error("the user's own image was replaced")
 	}
-}
-
-// copyClone moves the project into a copy of the working tree, whose .env has all settings.
-func (c *composed) copyClone() {
-	c.run("sh", "-ec", `git ls-files --cached --others --exclude-standard | tar -c --ignore-failed-read -T - | tar -x -C "$0"`, c.dir)
-	c.root = c.dir
-	c.reclaim(c.dir) // for the default backup
-	c.set("QUARTET_ENV_FILE", "")
-}
-
-func (c *composed) imageID() string {
-	return strings.TrimSpace(c.docker("images", "--quiet", c.image))
 }

@@ -1,6 +1,7 @@
 package compose
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/test/tier"
@@ -22,12 +24,12 @@ var (
 )
 
 // TestChanges applies each kind of setting with "make compose" while clients write. The command must restart exactly the
-// services that read the setting.
+// services that read the setting. It must also apply a change to a cluster that has lost its quorum.
 func TestChanges(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
 	c := newComposed(t)
 	c.set("QUARTET_ENGINE_3", "")
+	c.set("QUARTET_ELECTION_TIMEOUT", "2s")
 	c.change()
 	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
 	for _, step := range []struct {
@@ -35,6 +37,8 @@ func TestChanges(t *testing.T) {
 		restarts    []string
 	}{
 		{"QUARTET_CHECK_IGNORE", "NOTHING", nil},
+		// The new gateway must not take the members' previous timeout.
+		{"QUARTET_ELECTION_TIMEOUT", "", append([]string{"gatewayd", "consensusd-1", "consensusd-2", "consensusd-3"}, lessors...)},
 		{"QUARTET_GATEWAYS", "3", nil},
 		{"QUARTET_CONSOLE_WRITES", "true", []string{"gatewayd"}},
 		{"QUARTET_GATEWAYD_CACHE_BYTES", "64MiB", []string{"gatewayd"}},
@@ -55,30 +59,78 @@ func TestChanges(t *testing.T) {
 	})
 
 	c.compose("kill", "consensusd-1", "consensusd-2", "stored-3", "gatewayd")
-	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "2h")
+	c.set("QUARTET_AUTO_COMPACTION_RETENTION", "2s")
 	c.change(append(lessors, "consensusd-1", "consensusd-2", "stored-3", "gatewayd")...)
+	c.requireCompaction(balancerPort)
 }
 
-// TestChangeToDefaultTimeout deletes the election timeout. The new gateways must not take the members' previous timeout.
-func TestChangeToDefaultTimeout(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newComposed(t)
-	c.set("QUARTET_ELECTION_TIMEOUT", "2s")
-	c.change()
-	finish := c.startClients(clientv3.Config{Endpoints: []string{c.addr(balancerPort)}})
-	c.set("QUARTET_ELECTION_TIMEOUT", "")
-	c.change(append([]string{"gatewayd", "consensusd-1", "consensusd-2", "consensusd-3"}, lessors...)...)
-	finish()
+// requireCompaction writes a key, and waits until the automatic compaction has removed the first revision.
+func (c *composed) requireCompaction(port int) {
+	cl := c.client(c.addr(port))
+	c.put(cl, "compacted")
+	c.eventually("revision 1 is compacted", func() bool {
+		_, err := cl.Get(c.ctx, "compose", clientv3.WithRev(1))
+		return errors.Is(err, rpctypes.ErrCompacted)
+	})
 }
 
-// TestChangesThatPause changes TLS, auth and the members at once, so the old balancer cannot obtain the status.
+// TestChangesThatPause applies the changes that must announce a pause.
 func TestChangesThatPause(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	c.env = append(c.env, patientLogin)
+	c.set("QUARTET_GATEWAYD_CORS", "https://app.example")
+	c.set("QUARTET_GATEWAYD_HOST_WHITELIST", "127.0.0.1,db.example")
 	c.change()
+	c.shell("etcdctl put /a/key first; etcdctl put /b/key second; etcdctl put /other third")
+	c.set("QUARTET_GATEWAYD_CACHE_PREFIXES", "/a/,/b/") // the next change applies these too
+	c.set("QUARTET_GATEWAYD_MAX_STALENESS", "1h")
+	c.step("removed guards", c.removeGuards)
+	c.step("cached prefixes", c.readWithoutMembers)
+	c.step("TLS and auth", c.protectAtOnce)
+}
+
+// removeGuards starts with a gateway that allows one web page and one name, and removes both settings.
+func (c *composed) removeGuards() {
+	curl := "curl --silent --fail --noproxy '*' "
+	page := curl + "--header 'Origin: https://app.example' --data {} http://" + c.addr(balancerPort) + "/v3/auth/status"
+	console := func(host string) string {
+		return curl + "--header 'Accept-Language: en' --header 'Host: " + host + "' http://" + c.addr(consolePort) + "/api/tree"
+	}
+	c.shell(page)
+	c.shell(console("db.example"))
+
+	c.set("QUARTET_GATEWAYD_CORS", "")
+	c.set("QUARTET_GATEWAYD_HOST_WHITELIST", "")
+	out := c.change("gatewayd")
+	if !strings.Contains(out, "the gateways lose a guard") {
+		c.t.Errorf("the command did not announce the pause:\n%s", out)
+	}
+	c.shell("! " + page)
+	c.shell("! " + console("db.example"))
+	c.shell(console("quartet:2378"))
+	c.shell(console("localhost:2378"))
+}
+
+// readWithoutMembers stops all members for a while. The gateway must then serve the cached prefixes, and no other key.
+func (c *composed) readWithoutMembers() {
+	const get = "etcdctl get --consistency=s --print-value-only "
+	c.shell(get + "/a/key; " + get + "/b/key; " + get + "/other")
+	members := append([]string{"consensusd-1", "consensusd-2", "consensusd-3"}, stores...)
+	c.compose(append([]string{"kill"}, members...)...)
+	c.shell("! " + get + "/other") // when this read has timed out, the gateway has noticed the outage
+	if got := c.shell(get + "/a/key; " + get + "/b/key"); got != "first\nsecond\n" {
+		c.t.Errorf("without the members, the reads printed:\n%s", got)
+	}
+	for _, service := range members {
+		c.docker("start", c.container(service))
+	}
+	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
+}
+
+// protectAtOnce changes TLS, auth and a member in one run, so the old balancer cannot obtain the status.
+func (c *composed) protectAtOnce() {
 	settings, _, _ := strings.Cut(c.blocks("Enable TLS")[0], "\n")
 	c.shell(settings)
 	c.set("QUARTET_ROOT_PASSWORD", "change-me")
@@ -87,23 +139,23 @@ func TestChangesThatPause(t *testing.T) {
 	steps := restartStep.FindAllStringIndex(out, -1)
 	first := out[:steps[0][0]]
 	if !strings.Contains(first, "TLS or auth cannot avoid a pause") || !strings.Contains(first, "must replace the balancer") {
-		t.Errorf("the command did not announce both pauses first:\n%s", out)
+		c.t.Errorf("the command did not announce both pauses first:\n%s", out)
 	}
 	if !strings.HasPrefix(out[steps[len(steps)-1][0]:], "Replacing quartet.") || !strings.Contains(out, "https://"+c.addr(consolePort)) {
-		t.Errorf("the command did not end with the balancer and the console's new URL:\n%s", out)
+		c.t.Errorf("the command did not end with the balancer and the console's new URL:\n%s", out)
 	}
 
 	c.set("QUARTET_ROOT_PASSWORD", "wrong")
 	out = c.shell("! make compose")
 	if !strings.Contains(out, "authentication failed") || strings.Contains(out, "cluster is healthy.") {
-		t.Errorf("with a wrong password, the command printed:\n%s", out)
+		c.t.Errorf("with a wrong password, the command printed:\n%s", out)
 	}
 }
 
-// TestChangesBesideFaults runs the command on a cluster that already has a problem.
+// TestChangesBesideFaults runs the command on a cluster that already has a problem, or whose last change was interrupted.
 func TestChangesBesideFaults(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
+	t.Parallel()
 	c := newClone(t)
 	c.set("QUARTET_GATEWAYS", "3")
 	override := filepath.Join(c.root, "docker-compose.override.yml")
@@ -129,7 +181,14 @@ func TestChangesBesideFaults(t *testing.T) {
 	c.run("sh", "-c", "head -c 500000 /dev/zero | etcdctl put larger || true") // the put that raises the alarm may succeed
 	c.watch("the NOSPACE alarm", func(v view) bool { return strings.Contains(fmt.Sprint(v.Findings), "NOSPACE") })
 	c.write(override, strings.Replace(quota, "1MiB", "8MiB", 1))
+	c.set("QUARTET_ENGINE", "pebble")
+	if out := c.interruptAt("Restarting"); !strings.Contains(out, "Repeat the command to finish") {
+		t.Errorf("after Ctrl-C, the command printed:\n%s", out)
+	}
 	c.requireEnding("The cluster is healthy.")
+	c.watch("three stores with Pebble", func(v view) bool {
+		return v.healthy() == 3 && !slices.ContainsFunc(v.Members, func(m member) bool { return m.Engine != "pebble" })
+	})
 
 	c.run("sh", "-ec", "etcdctl user add root:by-hand; etcdctl user grant-role root root; etcdctl auth enable")
 	c.requireEnding("its status is unknown")
@@ -175,14 +234,14 @@ func (c *composed) change(restarts ...string) string {
 			c.t.Errorf("want %q and no deprecation warning", want)
 		}
 	}
-	ids := c.compose("ps", "--all", "--quiet")
+	ids := c.allContainers()
 	c.compose("up", "--detach")
 	for service, instances := range c.instances() {
 		if !slices.Equal(instances, after[service]) {
 			c.t.Errorf("a plain up has restarted %s", service)
 		}
 	}
-	if c.compose("ps", "--all", "--quiet") != ids {
+	if c.allContainers() != ids {
 		c.t.Error("a plain up has replaced a container")
 	}
 	return out
@@ -191,9 +250,16 @@ func (c *composed) change(restarts ...string) string {
 // instances returns the ID and the start time of each container of the daemons and the balancer, by service.
 func (c *composed) instances() map[string][]string {
 	all := make(map[string][]string)
-	for _, service := range append([]string{"quartet"}, daemons...) {
-		for _, id := range c.containers(service) {
-			all[service] = append(all[service], id+c.docker("inspect", "--format={{.State.StartedAt}}", id))
+	ids := strings.Fields(c.allContainers())
+	if len(ids) == 0 {
+		return all
+	}
+	const format = `--format={{index .Config.Labels "com.docker.compose.service"}} {{.Id}} {{.State.StartedAt}}`
+	for line := range strings.Lines(c.docker(append([]string{"inspect", format}, ids...)...)) {
+		service, instance, _ := strings.Cut(line, " ")
+		if service == "quartet" || slices.Contains(daemons, service) {
+			all[service] = append(all[service], instance)
+			slices.Sort(all[service])
 		}
 	}
 	return all

@@ -3,6 +3,7 @@ package compose
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,8 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-
-	"github.com/quartet-kv/quartet/services/lib/clock"
+	"google.golang.org/grpc"
 )
 
 // The clients that an upgrade must not disturb.
@@ -20,15 +20,32 @@ const (
 	putSlow      = time.Second // such puts are logged
 	leaseSeconds = 10
 	writerCount  = 4
-	// putInterval limits each writer's rate. It is short, so that a cut connection almost always has a put in flight.
-	putInterval = 5 * time.Millisecond
+	// sendDelay limits the rate of the writers. Unlike a pause between puts, it leaves a put in flight whenever a connection is cut.
+	sendDelay = 25 * time.Millisecond
 )
+
+// distantConn delays each write by sendDelay.
+type distantConn struct{ net.Conn }
+
+func (d distantConn) Write(b []byte) (int, error) {
+	time.Sleep(sendDelay)
+	return d.Conn.Write(b)
+}
+
+func dialDistant(ctx context.Context, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	return distantConn{conn}, nil
+}
 
 // startClients writes, watches and holds a lease. The result stops the clients. A failed put, a lost lease and a missed
 // event fail the test. Nothing else may write to the cluster meanwhile.
 func (c *composed) startClients(config clientv3.Config) (finish func()) {
 	config.Logger = zap.NewNop()
 	config.DialTimeout = writeWithin
+	config.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dialDistant)}
 	cl, err := clientv3.New(config)
 	c.must(err)
 	ctx, cancel := context.WithCancel(c.ctx)
@@ -91,7 +108,6 @@ func (c *composed) putUntil(ctx context.Context, cl *clientv3.Client) (longest t
 		if time.Since(began) > putSlow {
 			c.t.Logf("the put of %s took %v", began.Format(time.StampMilli), time.Since(began))
 		}
-		_ = clock.Sleep(ctx, putInterval-time.Since(began)) // the loop checks ctx
 	}
 	return longest
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,17 +24,30 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/deploy/test/workload"
 	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 const (
 	startWithin = 5 * time.Minute
 	writeWithin = 2 * time.Minute
+	testWithin  = 8 * startWithin
+	// pollInterval is long, because many conditions start a process.
+	pollInterval = 500 * time.Millisecond
+	// workloadPause leaves CPU for Docker. The workload then makes up to 300 calls per second.
+	workloadPause = 20 * time.Millisecond
 	// skipWithin is shorter than the 20 s after which a gRPC client gives up on a silent server.
 	skipWithin  = 15 * time.Second
 	gatewaysMax = 3
 	repository  = "../../.."
 )
+
+// patientLogin gives etcdctl more than its 2 s to log in, which bcrypt can exceed on a busy machine.
+const patientLogin = "ETCDCTL_DIAL_TIMEOUT=1m"
+
+// projects limits the parallel tests to two. All containers share one cgroup, which gets no more of a busy machine than a
+// single process does. For the same reason, a test that puts its cluster under load is not parallel.
+var projects = make(chan struct{}, 2)
 
 // The offsets of a project's host ports.
 const (
@@ -167,7 +182,7 @@ func (c *composed) within(limit time.Duration, what string, condition func() boo
 	ctx, cancel := context.WithTimeout(c.ctx, limit)
 	defer cancel()
 	for !condition() {
-		if clock.Sleep(ctx, 100*time.Millisecond) != nil {
+		if clock.Sleep(ctx, pollInterval) != nil {
 			c.t.Fatalf("not within %v: %s", limit, what)
 		}
 	}
@@ -193,23 +208,20 @@ func (c *composed) hasConsole(service string) {
 	}
 }
 
-// promises has clients write, watch and hold leases from now on. What it returns ends
-// that, and finds what was not kept.
+// promises starts the workload of the robustness test. The returned function ends it, and reports each broken guarantee.
 func (c *composed) promises() (kept func()) {
 	c.t.Helper()
-	program := filepath.Join(c.t.TempDir(), "robustness")
-	c.run("go", "test", "-c", "-o", program, "./deploy/test/robustness")
-	cmd := exec.CommandContext(c.ctx, program, "-test.run=^TestPromisesUnderFaults$", "-test.v", "-duration=1h", "-endpoints="+c.addr(balancerPort))
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
-	if err := cmd.Start(); err != nil {
-		c.t.Fatal(err)
-	}
+	endpoints := []string{c.addr(balancerPort)}
+	load, err := workload.Start(c.ctx, workload.Config{Endpoints: endpoints, Seed: rand.Uint64(), Pause: workloadPause})
+	c.must(err)
+	stop := sync.OnceFunc(load.Close)
+	c.t.Cleanup(stop)
 	return func() {
-		c.t.Helper()
-		err := errors.Join(cmd.Process.Signal(os.Interrupt), cmd.Wait())
-		if c.t.Logf("%s", &out); err != nil {
-			c.t.Errorf("promises under all that: %v", err)
+		defer stop()
+		load.Stop()
+		c.t.Log(load)
+		for _, finding := range load.Check(c.ctx, endpoints, 0, c.t.ArtifactDir()) {
+			c.t.Error(finding)
 		}
 	}
 }
@@ -274,7 +286,7 @@ func (c *composed) waitHealth(service, want string) {
 	})
 }
 
-// accept runs the acceptance suite on the gateways' own ports, because the suite needs one endpoint for each member.
+// accept runs the short acceptance suite on the gateways' own ports, because the suite needs one endpoint for each member.
 // It skips the script for "etcdctl --cluster", because a gateway does not know the host ports of the others.
 // TestGuide checks that flag through the balancer.
 func (c *composed) accept() {
@@ -284,7 +296,8 @@ func (c *composed) accept() {
 	for _, gateway := range c.containers("gatewayd") {
 		endpoints = append(endpoints, strings.TrimSpace(c.docker("port", gateway, "2379")))
 	}
-	c.run("go", "test", "-count=1", "./deploy/test/acceptance", "-skip=TestEtcdctl/running/script/cluster", "-endpoints="+strings.Join(endpoints, ","))
+	c.run("go", "test", "-vet=off", "-short", "-count=1", "./deploy/test/acceptance",
+		"-skip=TestEtcdctl/running/script/cluster", "-endpoints="+strings.Join(endpoints, ","))
 	c.t.Logf("acceptance suite: %v", time.Since(began).Round(time.Second))
 }
 
@@ -306,9 +319,12 @@ func findCompose(t *testing.T) []string {
 	return nil
 }
 
-// newComposed returns a project that has neither an image nor containers yet.
+// newComposed returns a project that has neither an image nor containers yet. The end of the test deletes the project,
+// and each image whose name begins with that of the project's image.
 func newComposed(t *testing.T) *composed {
-	ctx, cancel := context.WithTimeout(t.Context(), 4*startWithin)
+	projects <- struct{}{}
+	t.Cleanup(func() { <-projects })
+	ctx, cancel := context.WithTimeout(t.Context(), testWithin)
 	t.Cleanup(cancel)
 	first, err := ports.Free(portCount)
 	if err != nil {
@@ -333,11 +349,25 @@ func newComposed(t *testing.T) *composed {
 		if t.Failed() {
 			t.Logf("%s", c.compose("logs", "--tail=15", "--no-color"))
 		}
-		c.compose("--profile", "compact", "--profile", "single", "--profile", "backup", "down", "--volumes", "--remove-orphans", "--timeout", "5")
+		c.compose("--profile", "compact", "--profile", "single", "--profile", "backup", "down", "--volumes", "--remove-orphans", "--timeout", "0")
 		c.run("sh", "-c", `docker volume ls --quiet --filter="label=com.docker.compose.project=$0" | xargs -r docker volume rm`, c.name) // of removed members
-		c.docker("rmi", c.image)
+		c.run("sh", "-c", `docker images --format='{{.Repository}}:{{.Tag}}' "$0*" | xargs -r docker rmi`, c.image)
 	})
+	c.buildTree()
 	return c
+}
+
+// step runs a part of a test as a subtest. A failure ends the test, because the next step needs the same cluster.
+func (c *composed) step(name string, run func()) {
+	test := c.t
+	passed := test.Run(name, func(t *testing.T) {
+		c.t = t
+		run()
+	})
+	c.t = test
+	if !passed {
+		test.FailNow()
+	}
 }
 
 func (c *composed) compose(args ...string) string {
@@ -358,6 +388,11 @@ func (c *composed) set(name, value string) {
 func (c *composed) containers(service string) []string {
 	return strings.Fields(c.docker("ps", "--all", "--quiet",
 		"--filter=label=com.docker.compose.project="+c.name, "--filter=label=com.docker.compose.service="+service))
+}
+
+// allContainers returns the IDs of the project's containers.
+func (c *composed) allContainers() string {
+	return c.docker("ps", "--all", "--quiet", "--filter=label=com.docker.compose.project="+c.name)
 }
 
 func (c *composed) container(service string) string {

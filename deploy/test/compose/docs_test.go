@@ -12,6 +12,7 @@ import (
 // After an edit, "make compose" without a usable Go must arrive at the same image.
 func TestFirstStart(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	base := c.image + "-golang"
 	c.run("deploy/test/compose/testdata/golang.sh", base)
@@ -21,6 +22,7 @@ func TestFirstStart(t *testing.T) {
 	}()
 	c.env = append(c.env, "QUARTET_GO_IMAGE="+base)
 	c.copyClone()
+	c.run("rm", "-r", "bin")
 	c.compose("up", "--detach")
 	built := c.imageID()
 	c.shell(editNoCode)

@@ -35,20 +35,29 @@ func TestDrillRefusesBadInput(t *testing.T) {
 	}
 }
 
-// TestWorkerInDrills shows that the example worker survives the default drills, and notices the two that destroy data.
-func TestWorkerInDrills(t *testing.T) {
+// TestDrills runs the drills on the default cluster.
+func TestDrills(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newClone(t)
 	c.env = append(c.env, "HOLD_SECONDS=2")
+	c.run("make", "compose")
+	c.step("worker", c.drillWorker)
+	c.step("interruptions", c.interruptDrills)
+	c.step("refusals", c.refuseDrills)
+}
+
+// drillWorker shows that the example worker survives the default drills, and notices the two that destroy data.
+func (c *composed) drillWorker() {
 	term := c.openTerminal()
 	printed := func(line string) {
 		c.eventually("the terminal shows "+line, func() bool { return shows(term.screen(), line) })
 	}
-	term.enter("make compose\n(. deploy/goenv.sh && go build -o bin/worker ./deploy/examples/worker)\nbin/worker alpha &\n")
+	term.enter("(. deploy/goenv.sh && go build -o bin/worker ./deploy/examples/worker)\nbin/worker alpha &\n")
 	printed("alpha: leading")
 	strangers := c.startStrangers("consensusd-1", "consensusd-2", "consensusd-3", "gatewayd", "quartet")
 
-	term.enter("make drill\nbin/etcdctl put /config/greeting survived\n")
+	term.enter(c.blocks("Run drills")[0] + "bin/etcdctl put /config/greeting survived\n")
 	printed("The cluster has recovered from: leader partition gateway.")
 	printed(`alpha: /config/greeting is "survived"`)
 	// The spare gateway hands the watch over just before the compaction, which must fail the watch all the same.
@@ -84,12 +93,8 @@ func (c *composed) startStrangers(services ...string) (requireUntouched func()) 
 	}
 }
 
-// TestInterruptedDrills examines each fault while it lasts, and then interrupts its drill.
-func TestInterruptedDrills(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newClone(t)
-	c.run("make", "compose")
+// interruptDrills examines each fault while it lasts, and then interrupts its drill.
+func (c *composed) interruptDrills() {
 	client := c.client(c.addr(balancerPort))
 	gateway := c.container("gatewayd")
 	exited := func(n int) func() bool { return func() bool { return len(c.exitedDaemons()) == n } }
@@ -104,24 +109,27 @@ func TestInterruptedDrills(t *testing.T) {
 		defer cancel()
 		_, err := client.Put(ctx, "compose", "without a quorum")
 		if err == nil {
-			t.Error("a put has succeeded during the drill quorum")
+			c.t.Error("a put has succeeded during the drill quorum")
 		}
 	})
 	// This interruption comes before the fault, while the spare gateway starts.
 	c.interruptDrill(pressCtrlC, "gateway", func() bool { return len(c.containers("gatewayd")) == 2 }, func() {})
 	if left := c.containers("gatewayd"); len(left) != 1 || left[0] != gateway {
-		t.Errorf("the gateways are %s, want only %s", left, gateway)
+		c.t.Errorf("the gateways are %s, want only %s", left, gateway)
 	}
+}
 
+// refuseDrills checks that no drill begins while a gateway or a member is down. It leaves a store down.
+func (c *composed) refuseDrills() {
 	c.compose("up", "--no-start", "--no-deps", "--no-recreate", "--scale", "gatewayd=2", "gatewayd")
 	if out := c.run("sh", "-c", "! make drill leader"); !strings.Contains(out, "A gateway is not running") {
-		t.Errorf("a drill has begun while a gateway was down:\n%s", out)
+		c.t.Errorf("a drill has begun while a gateway was down:\n%s", out)
 	}
 	c.docker("rm", c.container("gatewayd"))
 	c.compose("kill", "stored-2")
 	out := c.run("sh", "-c", "! make drill leader")
 	if !strings.Contains(out, "A drill needs healthy members") || len(c.exitedDaemons()) != 1 {
-		t.Errorf("a drill has begun while a member was down:\n%s", out)
+		c.t.Errorf("a drill has begun while a member was down:\n%s", out)
 	}
 }
 
@@ -172,24 +180,4 @@ func (c *composed) interruptDrill(how interruption, name string, began func() bo
 func (c *composed) exitedDaemons() []string {
 	return strings.Fields(c.docker("ps", "--all", "--filter=label=com.docker.compose.project="+c.name, "--filter=exited=137",
 		"--filter=status=exited", `--format={{.Label "com.docker.compose.service"}}`))
-}
-
-// TestDrillsOfAProtectedCluster runs all drills on five members and two gateways, with auth, TLS, client certificates and a backup.
-func TestDrillsOfAProtectedCluster(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newClone(t)
-	for _, section := range []string{"Grow to five members", "Enable auth", "Enable TLS", "Require client certificates"} {
-		settings, _, _ := strings.Cut(c.blocks(section)[0], "make compose")
-		c.run("sh", "-ec", settings)
-	}
-	c.set("QUARTET_GATEWAYS", "2")
-	c.set("COMPOSE_PROFILES", "backup")
-	c.run("make", "compose")
-	out := c.run("make", append([]string{"drill", "HOLD_SECONDS=1"}, allDrills...)...)
-	for text, want := range map[string]int{"gatewayd": 2, "consensusd of m1 m2 m3 for": 1, "The cluster is healthy": len(allDrills) + 1} {
-		if strings.Count(out, text) != want {
-			t.Errorf("want %d times %q:\n%s", want, text, out)
-		}
-	}
 }

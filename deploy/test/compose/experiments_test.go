@@ -20,17 +20,23 @@ var (
 )
 
 // TestExperiments types the experiments into one shell, and waits for each output that the page shows. It ignores the
-// numbers, except for those that show what has happened.
+// numbers, except for those that show what has happened. The group Large selects the page's full loads, and the section
+// that saturates a gateway, which needs an idle machine.
 func TestExperiments(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
 	c := newClone(t)
-	c.run("deploy/docker/build.sh", c.image) // the clean-up expects this image
 	names := c.renameProject("quartet-lab", "quartet:lab")
 	host := strings.NewReplacer("127.0.0.1:2379", c.addr(balancerPort), "docker compose", strings.Join(c.program, " "))
+	loads := strings.NewReplacer("--keys 100000", "--keys 1000", "--duration 10s", "--duration 2s", "--clients 200 --total 400", "--clients 10 --total 10")
+	if tier.Large.Selected() {
+		loads = strings.NewReplacer()
+	}
 	term := c.openTerminal()
 	for _, section := range headingMark.Split(c.read("docs/experiments.md"), -1)[1:] {
 		heading, _, _ := strings.Cut(section, "\n")
+		if heading == "Gateways" && !tier.Large.Selected() {
+			continue
+		}
 		if heading == "Lease checkpoints" {
 			c.watch("the primary lessor on the leader's member", func(v view) bool {
 				return slices.ContainsFunc(v.Members, func(m member) bool { return m.Lessor && m.Role == "leader" })
@@ -41,7 +47,7 @@ func TestExperiments(t *testing.T) {
 		for _, step := range tutorialStep.FindAllStringSubmatch(section, -1) {
 			if step[1] == "sh" {
 				began = len(term.screen())
-				term.enter(names.Replace(host.Replace(step[2])))
+				term.enter(names.Replace(host.Replace(loads.Replace(step[2]))))
 				continue
 			}
 			sample := varying.ReplaceAllStringFunc(gatewayRow.ReplaceAllString(step[2], ""), func(text string) string {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,69 +14,124 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// guidePages are the two guides and their reference. The tests call them "the guide".
-var guidePages = []string{"docs/compose.md", "docs/compose-secure.md", "docs/reference/compose.md"}
-
-// headingMark matches the start of a section or of a subsection.
-var headingMark = regexp.MustCompile(`(?m)^###? `)
-
-var fenced = regexp.MustCompile("(?s)```(?:sh|yaml)\n(.*?)```")
-
-var clientExport = regexp.MustCompile(`(?m)^export ETCDCTL_.*\n`)
-
 // TestGuide runs the guide's blocks, and checks that the console shows what the guide says.
 func TestGuide(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	if user := strings.TrimSpace(c.docker("inspect", "--format={{.Config.User}}", c.image)); user != "65532:65532" {
 		t.Errorf("the Dockerfile's default target runs as %q", user)
 	}
+	c.step("bad settings", c.refuseBadSettings)
 	c.shell(c.blocks("Start")[0])
 	c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 })
+	c.step("gateways", c.scaleGateways)
+	c.step("engines", c.swapEngines)
+	c.step("dead leader", c.killLeader)
+	c.step("wiped member", c.wipeMember)
+	c.step("daemons that do not start", c.failWithoutLessor)
+	c.step("stop", c.stopAll)
+	c.step("profiles", c.startCompact)
+}
 
+// refuseBadSettings expects the check to name each bad variable, and "up" to fail. It then corrects the variables.
+func (c *composed) refuseBadSettings() {
+	check := c.blocks("Check the settings")[0]
+	settings := [][3]string{
+		{"QUARTET_AUTO_COMPACTION_RETENTION", "weekly", "7d"}, {"QUARTET_ENGINE_3", "peble", "Pebble"}, {"QUARTET_CONSOLE_WRITES", "maybe", "yes"},
+		{"QUARTET_BACKUP_DIR", c.t.TempDir(), ""}, // user 65532 does not own it
+	}
+	for _, s := range settings {
+		c.set(s[0], s[1])
+	}
+	out := c.shell("! " + check)
+	c.shell("! docker compose up --detach")
+	for _, s := range settings {
+		if !strings.Contains(out, s[0]) {
+			c.t.Errorf("the check does not name %s: %s", s[0], out)
+		}
+		c.set(s[0], s[2])
+	}
+	c.shell(check)
+}
+
+func (c *composed) scaleGateways() {
 	c.shell(c.blocks("Scale the gateways")[0])
 	c.watch("three gateways", func(v view) bool { return len(v.Gateways) == 3 })
 	cl := c.client(c.addr(balancerPort))
 	c.waitListed(cl, 3)
 	c.requireListedURLsWork(balancerPort, "default", "quartet", 3)
-	if err := cl.Sync(c.ctx); err != nil {
-		t.Fatal(err)
-	}
+	c.must(cl.Sync(c.ctx))
+	c.put(cl, "through the listed URLs")
+}
 
+func (c *composed) swapEngines() {
 	c.shell(c.blocks("Swap an engine")[0])
 	c.watch("pebble for m1", func(v view) bool { return v.healthy() == 3 && v.member("m1").Engine == "pebble" })
-	t.Cleanup(func() { _ = exec.Command("docker", "rmi", "--force", c.image+"-own").Run() })
 	c.shell(c.blocks("Use your own engine")[0])
 	c.watch("bbolt for m2", func(v view) bool { return v.healthy() == 3 && v.member("m2").Engine == "bbolt" })
+}
 
-	leader := strings.Replace(leaderLine.FindStringSubmatch(c.compose("exec", "-T", "quartet", "quartet", "status"))[1], "m", "consensusd-", 1)
-	c.compose("kill", leader)
+// killLeader examines the cluster without its leader, and then starts that member again.
+func (c *composed) killLeader() {
+	name := leaderLine.FindStringSubmatch(c.docker("exec", c.container("quartet"), "quartet", "status"))[1]
+	leader := strings.Replace(name, "m", "consensusd-", 1)
+	c.docker("kill", c.container(leader))
 	c.watch("a new leader, and one member down", func(v view) bool {
-		return v.healthy() == 2 && v.member(strings.Replace(leader, "consensusd-", "m", 1)).Trouble != "" &&
+		return v.healthy() == 2 && v.member(name).Trouble != "" &&
 			slices.ContainsFunc(v.Members, func(m member) bool { return m.Role == "leader" && m.Trouble == "" })
 	})
+	cl := c.client(c.addr(balancerPort))
 	c.eventually("the member list has an unusable URL for the dead member", func() bool {
 		list, err := cl.MemberList(c.ctx)
 		return err == nil && strings.Contains(fmt.Sprint(list.Members), "http://"+leader+":1")
 	})
-	c.shell("make compose")
-	old := c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 }).member("m2").ID
+	c.docker("start", c.container(leader))
+}
 
+func (c *composed) wipeMember() {
+	old := c.watch("three healthy members", func(v view) bool { return v.healthy() == 3 }).member("m2").ID
+	cl := c.client(c.addr(balancerPort))
+	c.must(cl.Sync(c.ctx))
 	c.shell(c.blocks("Wipe a member")[0])
 	c.watch("m2 under a new ID", func(v view) bool { return v.healthy() == 3 && v.member("m2").ID != old })
 	c.put(cl, "healed")
 	c.watch("still three gateways", func(v view) bool { return len(v.Gateways) == 3 })
 	if got, err := cl.Get(c.ctx, "/hello"); err != nil || got.Count != 1 {
-		t.Fatalf("reading the key from the start: %v, %v", got, err)
+		c.t.Fatalf("reading the key from the start: %v, %v", got, err)
 	}
+}
+
+// failWithoutLessor expects "up" to fail if no lessor starts, and to succeed if only one member does not start.
+func (c *composed) failWithoutLessor() {
+	up := func(changes ...string) string {
+		path := filepath.Join(c.dir, "broken.yml")
+		c.write(path, strings.NewReplacer(changes...).Replace(c.read("docker-compose.yml")))
+		return "docker compose --project-directory . --file " + path + " up --detach"
+	}
+	c.shell("! " + up("[leased, ", "[leased, --broken, ", "--wait=2m", "--wait=1s"))
+	logs := c.docker("logs", c.container("probe"))
+	if !strings.Contains(logs, "NOLESSOR") {
+		c.t.Errorf("the probe printed %s", logs)
+	}
+	c.put(c.client(c.addr(balancerPort)), "no lessor")
+	c.shell(up("--name=m2,", "--broken,", "--name=stored-2", "--broken", "--consensus=consensusd-2", "--broken="))
+	c.compose("up", "--detach")
+}
+
+// stopAll expects the guide's command to remove the containers of a profile too.
+func (c *composed) stopAll() {
 	c.compose("up", "--detach", "single")
 	c.shell(c.blocks("Stop")[1])
 	left := c.docker("ps", "--all", "--filter=label=com.docker.compose.project="+c.name, "--format={{.Names}}")
 	if left != "" {
-		t.Errorf("containers remain after the stop: %s", left)
+		c.t.Errorf("containers remain after the stop: %s", left)
 	}
+}
 
+// startCompact also wipes a member of that cluster.
+func (c *composed) startCompact() {
 	c.shell(c.blocks("Profiles")[0])
 	c.waitListed(c.client(c.addr(compactPort)), 3)
 	c.requireListedURLsWork(compactPort, "members", "member-2", 3)
@@ -86,7 +140,7 @@ func TestGuide(t *testing.T) {
 	c.compose("up", "--detach", "member-2")
 	c.hasConsole("member-2") // it waits for /readyz, which needs a member that votes
 	if services := c.compose("--profile", "observability", "config", "--services"); !strings.Contains(services, "prometheus") || !strings.Contains(services, "grafana") {
-		t.Errorf("the profile observability would start %s", services)
+		c.t.Errorf("the profile observability would start %s", services)
 	}
 }
 
@@ -94,6 +148,7 @@ func TestGuide(t *testing.T) {
 // with build.sh, because the Dockerfile's base image cannot be pulled.
 func TestImageForEtcd(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image, regexp.MustCompile(`--target (\S+)`).FindStringSubmatch(c.blocks("Replace etcd's image")[0])[1])
 	c.env = append(c.env, "COMPOSE_FILE=deploy/test/compose/testdata/etcd.yml", "DATA="+filepath.Join(t.TempDir(), "data"))
@@ -110,82 +165,11 @@ func TestImageForEtcd(t *testing.T) {
 	}
 }
 
-// guideSection is the part of a page between one heading and the next, of either level.
-type guideSection struct {
-	heading, text string
-	blocks        []string
-}
-
-// sections returns the sections of all guidePages, in order.
-func (c *composed) sections() (all []guideSection) {
-	for _, page := range guidePages {
-		for _, part := range headingMark.Split(c.read(page), -1)[1:] {
-			var s guideSection
-			s.heading, s.text, _ = strings.Cut(part, "\n")
-			for _, m := range fenced.FindAllStringSubmatch(s.text, -1) {
-				s.blocks = append(s.blocks, m[1])
-			}
-			all = append(all, s)
-		}
-	}
-	return all
-}
-
-// findSection returns the only section with that heading.
-func (c *composed) findSection(heading string) guideSection {
-	c.t.Helper()
-	found := slices.DeleteFunc(c.sections(), func(s guideSection) bool { return s.heading != heading })
-	if len(found) != 1 {
-		c.t.Fatalf("%s have %d sections with the heading %q, want one", guidePages, len(found), heading)
-	}
-	return found[0]
-}
-
-// blocks returns the code blocks of a section, without those of its subsections.
-func (c *composed) blocks(heading string) []string {
-	c.t.Helper()
-	all := c.findSection(heading).blocks
-	if len(all) == 0 {
-		c.t.Fatalf("the section %q has no block", heading)
-	}
-	return all
-}
-
-// shell runs a block, and returns its output.
-func (c *composed) shell(block string) string {
-	c.t.Helper()
-	out := c.run("sh", "-ec", c.adapt(block))
-	if c.t.Failed() {
-		c.t.FailNow()
-	}
-	return out
-}
-
-// follow is like shell, but keeps the variables that the blocks export for etcdctl.
-func (c *composed) follow(block string) string {
-	c.t.Helper()
-	out := c.shell(c.exports + block)
-	c.exports += strings.Join(clientExport.FindAllString(block, -1), "")
-	return out
-}
-
-// adapt gives a block the project's name, image, ports and directory.
-func (c *composed) adapt(block string) string {
-	return strings.NewReplacer(
-		"make ", "sh -c 'set -a; . "+c.dir+`/.env; exec make "$@"' make `,
-		"docker compose", strings.Join(c.program, " "), "quartet_", c.name+"_",
-		"quartet:latest", c.image, "quartet:own", c.image+"-own",
-		"rescue etcdctl", "rescue etcdctl", "etcdctl --endpoints=https", "etcdctl --endpoints=https", // these keep their endpoints
-		"etcdctl --endpoints=127.0.0.1:2391", "etcdctl --endpoints="+c.addr(compactPort), "etcdctl", "etcdctl --endpoints="+c.addr(balancerPort),
-		" .env", " "+c.dir+"/.env", " bin/", " "+c.dir+"/", " backup.db", " "+c.dir+"/backup.db", " ca.crt", " "+c.dir+"/ca.crt",
-		" user-shop", " "+c.dir+"/user-shop", "=ca.crt\n", "="+c.dir+"/ca.crt\n", "=user-shop", "="+c.dir+"/user-shop",
-	).Replace(block)
-}
-
 // TestApplication runs the guide's Compose file, with etcdctl as the application. The settings of the clone enable auth
 // and TLS. The application mounts only the CA's certificate, and has services with the plain names of Quartet's.
 func TestApplication(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	file, own := c.blocks("Add Quartet to your application")[0], []string{"nats", "backup", "prometheus", "gatewayd", "check"}
@@ -213,9 +197,9 @@ func TestApplication(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	script := func(name string, args ...string) {
+	script := func(name string, args ...string) string {
 		flags := c.program[slices.Index(c.program, "--project-name"):]
-		c.run("env", slices.Concat([]string{"--chdir", directory, root + "/deploy/docker/" + name}, args, flags)...)
+		return c.run("env", slices.Concat([]string{"--chdir", directory, root + "/deploy/docker/" + name}, args, flags)...)
 	}
 	c.set("QUARTET_BACKUP_DIR", "quartet-backups") // the default directory would be the developer's
 	c.compose("--profile", "quartet-backup", "up", "--detach", "--scale", "app=0")
@@ -233,7 +217,12 @@ func TestApplication(t *testing.T) {
 		t.Error("the change has not added a gateway, or has started the application")
 	}
 	c.env = append(c.env, "HOLD_SECONDS=0")
-	script("drill.sh", allDrills...)
+	drills := script("drill.sh", allDrills...)
+	for pattern, want := range map[string]int{`Killing \S+gatewayd`: 2, "The cluster is healthy": len(allDrills) + 1} {
+		if len(regexp.MustCompile(pattern).FindAllString(drills, -1)) != want {
+			t.Errorf("want %d times %q:\n%s", want, pattern, drills)
+		}
+	}
 	for _, service := range own {
 		command := c.docker("inspect", "--format={{.Config.Cmd}}", c.container(service))
 		if strings.TrimSpace(command) != "[nats --listen=0.0.0.0:2379]" {

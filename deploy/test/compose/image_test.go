@@ -99,6 +99,7 @@ func buildImage(t *testing.T, target string) composed {
 	}
 	c := composed{t: t, ctx: t.Context(), root: repository, name: fmt.Sprint("quartet", port), first: port}
 	c.image = "quartet-test:" + c.name
+	c.buildTree()
 	c.run("deploy/docker/build.sh", c.image, target)
 	c.removeLater("rmi", c.image)
 	return c

@@ -38,7 +38,8 @@ const (
 // TestMemberInSmallContainer runs a member without any memory flag in a container of 256 MiB. The member
 // must load and serve several times that much data under puts, lists and watches, and start again with it.
 func TestMemberInSmallContainer(t *testing.T) {
-	tier.Memory.Require(t)
+	tier.Compose.Require(t)
+	tier.Large.Require(t)
 	c, cl := startSmallMember(t)
 	if logs := c.docker("logs", c.name); !strings.Contains(logs, "budget=192MiB source=cgroup soft_limit=192MiB") {
 		t.Fatal("the member did not derive its budget from the container's limit")

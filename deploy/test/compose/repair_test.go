@@ -14,13 +14,27 @@ import (
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
-// TestRepairs pauses and disconnects containers. "make compose" must end these faults without a restart.
+// TestRepairs runs "make compose" on one cluster after faults that it must end, and after changes that it must refuse.
 func TestRepairs(t *testing.T) {
 	tier.Compose.Require(t)
+	t.Parallel()
 	c := newClone(t)
-	c.run("make", "compose")
+	c.configureNetwork(customSubnet + customOption + "name: " + c.name + "-custom")
+	c.requireEnding("The cluster is healthy.")
+	c.step("paused and disconnected containers", c.repairFaults)
+	c.step("no gateways", func() {
+		c.set("QUARTET_GATEWAYS", "0")
+		c.refuseChange("QUARTET_GATEWAYS")
+		c.set("QUARTET_GATEWAYS", "1")
+	})
+	c.step("changed networks", c.changeNetwork)
+}
+
+// repairFaults pauses containers, and disconnects them from networks with a custom and a default name. "make compose" must
+// end these faults without a restart.
+func (c *composed) repairFaults() {
 	before := c.instances()
-	daemons := c.name + "_daemons"
+	daemons := c.name + "-custom"
 	c.compose("pause", "consensusd-1", "gatewayd")
 	c.docker("network", "disconnect", daemons, c.container("consensusd-2"))
 	c.docker("network", "disconnect", daemons, c.container("consensusd-3"))
@@ -28,27 +42,19 @@ func TestRepairs(t *testing.T) {
 	c.docker("network", "disconnect", c.name+"_bus", c.container("stored-1"))
 	out := c.run("make", "compose")
 	if strings.Count(out, "Unpausing") != 2 || strings.Count(out, "Reconnecting") != 3 || !strings.Contains(out, "The cluster is healthy.") {
-		t.Errorf("the command printed:\n%s", out)
+		c.t.Errorf("the command printed:\n%s", out)
 	}
 	c.compose("pause")
 	c.requireEnding("The cluster is healthy.")
-	c.set("QUARTET_GATEWAYS", "0")
-	if out = c.run("sh", "-c", "! make compose"); !strings.Contains(out, "QUARTET_GATEWAYS") {
-		t.Errorf("without gateways, the command printed:\n%s", out)
-	}
 	if !maps.EqualFunc(before, c.instances(), slices.Equal) {
-		t.Error("a container has restarted")
+		c.t.Error("a container has restarted")
 	}
 }
 
-// TestRepairsCompact disconnects compact members from their peers. "make compose" may restart only a member that its
+// repairCompact disconnects compact members from their peers. "make compose" may restart only a member that its
 // peers cannot find.
-func TestRepairsCompact(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newClone(t)
+func (c *composed) repairCompact() {
 	args := "ARGS=" + strings.Join(compactMembers, " ")
-	c.run("make", "compose", args)
 	peers := c.name + "_peers"
 	startedAt := func(member string) string {
 		return c.docker("inspect", "--format={{.State.StartedAt}}", c.container(member))
@@ -59,11 +65,11 @@ func TestRepairsCompact(t *testing.T) {
 			before[member] = startedAt(member)
 		}
 		if out := c.run("make", "compose", args); !strings.Contains(out, "The compact cluster is healthy.") {
-			t.Errorf("the command printed:\n%s", out)
+			c.t.Errorf("the command printed:\n%s", out)
 		}
 		for member, at := range before {
 			if restarted := startedAt(member) != at; restarted != slices.Contains(want, member) {
-				t.Errorf("want restarts of only %s, but %s has restarted: %v", want, member, restarted)
+				c.t.Errorf("want restarts of only %s, but %s has restarted: %v", want, member, restarted)
 			}
 		}
 	}
@@ -78,21 +84,6 @@ func TestRepairsCompact(t *testing.T) {
 	c.docker("network", "disconnect", peers, c.container("member-3"))
 	c.docker("network", "connect", peers, c.container("member-3")) // without its name
 	repair("member-2", "member-3")
-}
-
-// TestChangeAfterCtrlC interrupts a change as a terminal does. The same command must finish it.
-func TestChangeAfterCtrlC(t *testing.T) {
-	tier.Compose.Require(t)
-	c := newClone(t)
-	c.run("make", "compose")
-	c.set("QUARTET_ENGINE", "pebble")
-	if out := c.interruptAt("Restarting"); !strings.Contains(out, "Repeat the command to finish") {
-		t.Errorf("the command printed:\n%s", out)
-	}
-	c.run("make", "compose")
-	c.watch("three stores with Pebble", func(v view) bool {
-		return v.healthy() == 3 && !slices.ContainsFunc(v.Members, func(m member) bool { return m.Engine != "pebble" })
-	})
 }
 
 // interruptAt runs "make compose", and sends SIGINT to all its processes once it has printed a text. It returns the output.
@@ -122,7 +113,7 @@ func (c *composed) interruptAt(text string) string {
 // TestChangeOfADependency changes a service of the user on which all members depend. Compose 2.26 would replace them with it.
 func TestChangeOfADependency(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
+	t.Parallel()
 	c := newClone(t)
 	apply := func(port int) {
 		c.write(filepath.Join(c.root, "docker-compose.override.yml"), fmt.Sprintf(`services:

@@ -18,7 +18,6 @@ const resizeValues = 100
 // TestResize grows and shrinks a cluster with auth while clients write. Only the old members' consensusd may restart.
 func TestResize(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
 	c := newClone(t)
 	c.set("QUARTET_ROOT_PASSWORD", "change-me")
 	c.run("make", "compose")
@@ -51,62 +50,33 @@ func TestResize(t *testing.T) {
 	c.put(cl, "the new members complete the quorum, and have the only stores")
 }
 
-// TestResizeAfterAStop covers the sizes that a running cluster does not pass through.
-func TestResizeAfterAStop(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newClone(t)
-	c.resize(5)
-	cl := c.client(c.addr(balancerPort))
-	c.put(cl, "saved")
-	c.run("etcdctl", "snapshot", "save", "backup.db")
-	c.put(cl, "not saved")
-	c.run("sh", "-ec", strings.ReplaceAll(c.blocks("Restore")[1], "docker compose", strings.Join(c.program, " ")))
-	c.resize(5)
-	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "saved\n" {
-		t.Errorf("the restored cluster has %q", got)
-	}
-
-	c.compose("down")
-	c.resize(3)
-}
-
-// TestResizeBesideFaults resizes with a member that is cut off, after an interrupted shrink, and with foreign volumes.
+// TestResizeBesideFaults takes a cluster that starts with five members through the mistakes and faults that concern its size.
 func TestResizeBesideFaults(t *testing.T) {
 	tier.Compose.Require(t)
-	tier.Long.Require(t)
+	t.Parallel()
 	c := newClone(t)
-	c.resize(3)
 	c.resize(5)
-	c.docker("network", "disconnect", c.name+"_daemons", c.container("consensusd-1"))
-	c.resize(3)
-	c.resize(5)
-	c.run("bin/quartet", "member", "remove", "m4", "--endpoints", c.addr(balancerPort)) // as an interrupted shrink does
-	c.resize(5)
-
-	// The volumes of m4 and m5 outlive their cluster. The next cluster has the same ID, and would take them for its lost past.
-	c.selectMembers(3)
-	c.compose("down", "--volumes", "--remove-orphans")
-	c.compose("up", "--detach")
-	cl := c.client(c.addr(balancerPort))
-	c.put(cl, "second cluster")
-	c.resize(5)
-	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "second cluster\n" {
-		t.Errorf("the grown cluster has %q", got)
-	}
-	files := c.dataFiles(c.container("consensusd-4"))
-	if copies := regexp.MustCompile(`(?m)^data/restore.replaced-[^/]+/$`).FindAllString(files, -1); len(copies) != 3 {
-		t.Errorf("m4 has left its cluster three times, but its volume has:\n%s", files)
-	}
+	c.step("start beside left members", c.startBesideLeftMembers)
+	c.step("interrupted shrink", c.rejoinAfterRemoval)
+	c.step("grow with foreign volumes", c.growWithForeignVolumes)
+	c.step("restore", c.restoreFiveMembers)
+	c.step("drill", func() {
+		out := c.run("make", "drill", "quorum", "HOLD_SECONDS=1")
+		if !strings.Contains(out, "consensusd of m1 m2 m3 for") || !strings.Contains(out, "The cluster is healthy") {
+			c.t.Errorf("the drill printed:\n%s", out)
+		}
+	})
+	c.step("shrink beside a member at another URL", c.shrinkBesideAnotherURL)
+	c.step("shrink after a stop", func() {
+		c.selectMembers(5)
+		c.compose("down")
+		c.resize(3)
+	})
 }
 
-// TestStartBesideLeftMembers deletes the volumes of only three of five members. The other two then block a new cluster,
+// startBesideLeftMembers deletes the volumes of only three of five members. The other two then block a new cluster,
 // so the command must say how to set their data aside.
-func TestStartBesideLeftMembers(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newClone(t)
-	c.resize(5)
+func (c *composed) startBesideLeftMembers() {
 	c.put(c.client(c.addr(balancerPort)), "first cluster")
 	c.selectMembers(3)
 	c.compose("down", "--volumes", "--remove-orphans")
@@ -114,40 +84,77 @@ func TestStartBesideLeftMembers(t *testing.T) {
 	out := c.run("sh", "-c", "! make compose")
 	remedy := regexp.MustCompile(`docker.compose down .*`).FindString(out)
 	if remedy == "" {
-		t.Fatalf("the command printed:\n%s", out)
+		c.t.Fatalf("the command printed:\n%s", out)
 	}
 	c.selectMembers(3)
 	c.run("sh", "-c", remedy)
 	c.resize(5)
-	if files := c.dataFiles(c.container("consensusd-4")); !strings.Contains(files, "restore.replaced-") {
-		t.Errorf("m4 has lost the data of the first cluster:\n%s", files)
+	if c.dataSetAside("consensusd-4") != 1 {
+		c.t.Error("m4 has lost the data of the first cluster")
 	}
 }
 
-// TestShrinkKeepsMemberAtAnotherURL changes the peer URL of m5. The member must keep its containers and its data.
-func TestShrinkKeepsMemberAtAnotherURL(t *testing.T) {
-	tier.Compose.Require(t)
-	tier.Long.Require(t)
-	c := newClone(t)
-	c.resize(5)
-	list := c.run("etcdctl", "member", "list")
-	id := regexp.MustCompile(`(?m)^(\w+), started, m5,`).FindStringSubmatch(list)[1]
-	c.run("etcdctl", "member", "update", id, "--peer-urls=https://consensusd-5.:2480")
-	daemon := c.container("consensusd-5")
+// growWithForeignVolumes lets the volumes of m4 and m5 outlive their cluster. The next cluster has the same ID, and would
+// take them for its lost past.
+func (c *composed) growWithForeignVolumes() {
+	before := c.dataSetAside("consensusd-4")
 	c.selectMembers(3)
-	c.env = append(c.env, "WAIT_SECONDS=120")
-	c.t.Log(c.run("make", "compose"))
-	if status := c.docker("exec", c.container("quartet"), "quartet", "status"); !strings.HasPrefix(status, "Healthy: 4 members") {
-		t.Errorf("want m1 to m3 and m5, got:\n%s", status)
+	c.compose("down", "--volumes", "--remove-orphans")
+	c.compose("up", "--detach")
+	c.put(c.client(c.addr(balancerPort)), "next cluster")
+	c.resize(5)
+	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "next cluster\n" {
+		c.t.Errorf("the grown cluster has %q", got)
 	}
-	if files := c.dataFiles(daemon); strings.Contains(files, "restore.replaced-") {
-		t.Errorf("the volume of m5 has:\n%s", files)
+	if c.dataSetAside("consensusd-4") != before+1 {
+		c.t.Error("m4 has lost the data of an earlier cluster")
 	}
 }
 
-// dataFiles lists the data directory of a container.
-func (c *composed) dataFiles(container string) string {
-	return c.run("sh", "-c", `docker cp "$0":/data - | tar -t`, container)
+// rejoinAfterRemoval removes m4 as an interrupted shrink does. The member must join again, and keep its earlier data.
+func (c *composed) rejoinAfterRemoval() {
+	before := c.dataSetAside("consensusd-4")
+	c.run("bin/quartet", "member", "remove", "m4", "--endpoints", c.addr(balancerPort))
+	c.resize(5)
+	if c.dataSetAside("consensusd-4") != before+1 {
+		c.t.Error("m4 has lost the data that it had before its removal")
+	}
+}
+
+func (c *composed) restoreFiveMembers() {
+	cl := c.client(c.addr(balancerPort))
+	c.put(cl, "saved")
+	c.run("etcdctl", "snapshot", "save", "backup.db")
+	c.put(cl, "not saved")
+	c.run("sh", "-ec", strings.ReplaceAll(c.blocks("Restore")[1], "docker compose", strings.Join(c.program, " ")))
+	c.requireSize(5)
+	if got := c.run("etcdctl", "get", "compose", "--print-value-only"); got != "saved\n" {
+		c.t.Errorf("the restored cluster has %q", got)
+	}
+}
+
+// shrinkBesideAnotherURL shrinks while m1 is cut off and m5 has another peer URL, so m5 must keep its containers and its
+// data. It then gives m5 its URL back.
+func (c *composed) shrinkBesideAnotherURL() {
+	id := regexp.MustCompile(`(?m)^(\w+), started, m5,`).FindStringSubmatch(c.run("etcdctl", "member", "list"))[1]
+	c.run("etcdctl", "member", "update", id, "--peer-urls=https://consensusd-5.:2480")
+	before := c.dataSetAside("consensusd-5")
+	c.docker("network", "disconnect", c.name+"_daemons", c.container("consensusd-1"))
+	c.selectMembers(3)
+	c.t.Log(c.run("env", "WAIT_SECONDS=120", "make", "compose"))
+	if status := c.docker("exec", c.container("quartet"), "quartet", "status"); !strings.HasPrefix(status, "Healthy: 4 members") {
+		c.t.Errorf("want m1 to m3 and m5, got:\n%s", status)
+	}
+	if c.dataSetAside("consensusd-5") != before || len(c.containers("consensusd-4")) > 0 {
+		c.t.Error("the data of m5 was set aside, or m4 has kept its container")
+	}
+	c.run("etcdctl", "member", "update", id, "--peer-urls=https://consensusd-5:2480")
+}
+
+// dataSetAside returns the number of earlier data directories in the volume of a service.
+func (c *composed) dataSetAside(service string) int {
+	files := c.run("bash", "-o", "pipefail", "-c", `docker cp "$0":/data - | tar -t`, c.container(service))
+	return len(regexp.MustCompile(`(?m)^data/restore.replaced-[^/]+/$`).FindAllString(files, -1))
 }
 
 // selectMembers edits .env as the guide says.
@@ -159,11 +166,17 @@ func (c *composed) selectMembers(members int) {
 	}
 }
 
-// resize selects a number of members, and runs "make compose". The cluster must then have that many, and no finding.
+// resize selects a number of members, and runs "make compose", which must arrive at that size.
 func (c *composed) resize(members int) {
 	c.t.Helper()
 	c.selectMembers(members)
 	c.t.Log(c.run("make", "compose"))
+	c.requireSize(members)
+}
+
+// requireSize checks that the cluster has that many members, the containers of no others, and no finding.
+func (c *composed) requireSize(members int) {
+	c.t.Helper()
 	verdict, _, _ := strings.Cut(c.docker("exec", c.container("quartet"), "quartet", "status"), "\n")
 	if verdict != fmt.Sprintf("Healthy: %d members, 1 gateway", members) {
 		c.t.Fatalf("want %d members, got %s", members, verdict)

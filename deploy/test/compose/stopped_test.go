@@ -27,7 +27,8 @@ import (
 // TestSmallContainerSurvivesStoppedClients stops clients in the middle of requests and responses that would take
 // twice the container's memory. The member must serve a slow client with a large request, and small puts beside it.
 func TestSmallContainerSurvivesStoppedClients(t *testing.T) {
-	tier.Memory.Require(t)
+	tier.Compose.Require(t)
+	tier.Large.Require(t)
 	c, cl := startSmallMember(t)
 	address, value := cl.Endpoints()[0], make([]byte, 1<<20)
 	rand.Read(value)
