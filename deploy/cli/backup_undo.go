@@ -18,7 +18,7 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/backup"
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
-	"github.com/quartet-kv/quartet/deploy/internal/undo"
+	"github.com/quartet-kv/quartet/deploy/internal/keysync"
 	"github.com/quartet-kv/quartet/stored/offline"
 )
 
@@ -80,7 +80,7 @@ func (o *undoOptions) connect() (*clientv3.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.MaxCallSendMsgSize, c.MaxCallRecvMsgSize = undo.ResponseBytesMax, undo.ResponseBytesMax
+	c.MaxCallSendMsgSize, c.MaxCallRecvMsgSize = keysync.ResponseBytesMax, keysync.ResponseBytesMax
 	return clientv3.New(c)
 }
 
@@ -90,7 +90,7 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 	if err := cmp.Or(o.undo.validate(fs), o.validate(fs)); err != nil {
 		return err
 	}
-	temp, cleanup, err := undo.TempDir(cmp.Or(o.tempDir, os.TempDir()))
+	temp, cleanup, err := keysync.TempDir(cmp.Or(o.tempDir, os.TempDir()))
 	if err != nil {
 		return fmt.Errorf("--temp-dir: %w", err)
 	}
@@ -100,7 +100,7 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 		return withUndoRemedy(err)
 	}
 	defer client.Close()
-	u, err := undo.Begin(ctx, client, o.undo.prefix, out)
+	u, err := keysync.BeginUndo(ctx, client, o.undo.prefix, out)
 	if err != nil {
 		return withUndoRemedy(err)
 	}
@@ -117,7 +117,7 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 		return fmt.Errorf("nothing was changed: %w", withUndoRemedy(err))
 	}
 	fmt.Fprintf(out, "%d to create, %d to update, %d to delete, %d equal, %d skipped\n", n.Create, n.Update, n.Delete, n.Equal, n.Skip)
-	if n == (undo.Counts{}) {
+	if n == (keysync.Counts{}) {
 		fmt.Fprintln(messages, "warning: neither the backup nor the cluster has a key with this prefix")
 	}
 	switch chain, err := o.awaitBackup(ctx, client, u, result); {
@@ -144,7 +144,7 @@ func (o *backupRestoreOptions) runUndo(ctx context.Context, fs *pflag.FlagSet, o
 
 // awaitBackup returns the chain that holds the cluster's state before the undo. Clusters with equal flags have equal IDs,
 // so it also checks the cluster's revision, and that the backup has the newest versions that the undo replaces.
-func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3.Client, u *undo.Undo, point backup.Restored) (int, error) {
+func (o *backupRestoreOptions) awaitBackup(ctx context.Context, client *clientv3.Client, u *keysync.Undo, point backup.Restored) (int, error) {
 	target, err := openBackup("--from", o.from)
 	if err != nil {
 		return 0, err

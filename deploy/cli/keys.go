@@ -18,8 +18,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
+	"github.com/quartet-kv/quartet/deploy/internal/keysync"
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
-	"github.com/quartet-kv/quartet/deploy/internal/undo"
 	"github.com/quartet-kv/quartet/services/lib/keyfile"
 )
 
@@ -39,9 +39,9 @@ Keys that have a lease are left out. The first and the last line are comments, b
 	}
 	flags := addClientFlags(cmd.Flags())
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var n undo.Exported
+		var n keysync.Exported
 		err := flags.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
-			n, err = undo.Export(ctx, client, strings.Join(args, ""), cmd.OutOrStdout())
+			n, err = keysync.Export(ctx, client, strings.Join(args, ""), cmd.OutOrStdout())
 			return err
 		})
 		if errors.Is(err, rpctypes.ErrCompacted) {
@@ -111,7 +111,7 @@ func (o *keysImportOptions) run(cmd *cobra.Command, args []string) error {
 			`check the file and the prefix, or empty the prefix with "etcdctl del --prefix" and import without --prune`, prefix)
 	}
 	progress := bar.New(cmd.ErrOrStderr())
-	m := undo.Import{Progress: progress.Report, Warnings: cmd.ErrOrStderr()}
+	m := keysync.Import{Progress: progress.Report, Warnings: cmd.ErrOrStderr()}
 	err = o.client.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) error {
 		defer progress.Clear()
 		m.Client = client
@@ -184,7 +184,7 @@ func (f *clientFlags) withKeysClient(ctx context.Context, run func(context.Conte
 	if err != nil {
 		return err
 	}
-	c.MaxCallSendMsgSize, c.MaxCallRecvMsgSize = undo.ResponseBytesMax, undo.ResponseBytesMax
+	c.MaxCallSendMsgSize, c.MaxCallRecvMsgSize = keysync.ResponseBytesMax, keysync.ResponseBytesMax
 	c.DialKeepAliveTime, c.DialKeepAliveTimeout = askMax, askMax // the client must leave an endpoint that has frozen
 	client, err := dialCluster(c)
 	if err != nil {

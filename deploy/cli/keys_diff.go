@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"github.com/quartet-kv/quartet/deploy/internal/undo"
+	"github.com/quartet-kv/quartet/deploy/internal/keysync"
 	"github.com/quartet-kv/quartet/gatewayd"
 )
 
@@ -53,7 +53,7 @@ func (o *keysDiffOptions) run(cmd *cobra.Command, args []string) error {
 	}
 	var differing int
 	err = o.client.withKeysClient(cmd.Context(), func(ctx context.Context, client *clientv3.Client) (err error) {
-		differing, err = undo.Diff(ctx, client, file.Entries, o.prune, cmd.OutOrStdout(), cmd.ErrOrStderr())
+		differing, err = keysync.Diff(ctx, client, file.Entries, o.prune, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		return err
 	})
 	switch {

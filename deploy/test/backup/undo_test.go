@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
-	"github.com/quartet-kv/quartet/deploy/internal/undo"
+	"github.com/quartet-kv/quartet/deploy/internal/keysync"
 )
 
 func TestUndoCommand(t *testing.T) {
@@ -167,7 +167,7 @@ func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
 			return err
 		}
 		var out strings.Builder
-		u, err := undo.Begin(f.ctx, client, "p", &out)
+		u, err := keysync.BeginUndo(f.ctx, client, "p", &out)
 		f.must(err)
 		defer u.Close()
 		f.ok(u.Plan(f.ctx, state, f.t.TempDir()))
@@ -215,7 +215,7 @@ func TestUndoWithConflictsAndLostResponses(t *testing.T) {
 		f.ok(f.client.Put(f.ctx, "p2", "old"))
 		f.ok(f.client.Put(f.ctx, "p3", "mistake"))
 		var out strings.Builder
-		u, err := undo.Begin(f.ctx, client, "p", &out)
+		u, err := keysync.BeginUndo(f.ctx, client, "p", &out)
 		f.must(err)
 		defer u.Close()
 		f.ok(f.client.Put(f.ctx, "other", ""))

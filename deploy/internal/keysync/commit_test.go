@@ -1,4 +1,4 @@
-package undo
+package keysync
 
 import (
 	"errors"
@@ -84,7 +84,7 @@ func TestAbandonedUndoKeepsLaterDeletions(t *testing.T) {
 	state := func(each func(*mvccpb.KeyValue) error) error {
 		return errors.Join(each(&mvccpb.KeyValue{Key: []byte("/a/kept")}), each(&mvccpb.KeyValue{Key: []byte("/a/lost")}))
 	}
-	u, err := Begin(t.Context(), f.client, "/a/", t.Output())
+	u, err := BeginUndo(t.Context(), f.client, "/a/", t.Output())
 	f.must(err)
 	defer u.Close()
 	_, err = u.Plan(t.Context(), state, t.TempDir())

@@ -1,9 +1,4 @@
-// Package undo compares the keys of a running cluster with another state, and writes the difference. It uses only
-// etcd's API. Undo restores one prefix from a backup. Export saves keys as text, and Import writes such keys to a cluster.
-//
-// An undo saves the difference in a file, so that a compaction cannot interrupt the writes. It applies the file in
-// guarded transactions, and then compares again. A watch reports the concurrent writes that leave no difference.
-package undo
+package keysync
 
 import (
 	"bufio"
@@ -38,9 +33,12 @@ func (n *Counts) byAction() map[action]*int64 {
 	return map[action]*int64{create: &n.Create, update: &n.Update, remove: &n.Delete, equal: &n.Equal, skip: &n.Skip}
 }
 
-// Undo is one run: Begin, Plan, optionally Apply, and Close.
+// Undo is one run: BeginUndo, Plan, optionally Apply, and Close.
+//
+// An undo saves the difference in a file, so that a compaction cannot interrupt the writes. It applies the file in
+// guarded transactions, and then compares again. A watch reports the concurrent writes that leave no difference.
 type Undo struct {
-	// Before is the cluster's revision at Begin. Every later write of another client is a conflict.
+	// Before is the cluster's revision at BeginUndo. Every later write of another client is a conflict.
 	Before int64
 	// Cluster is the cluster's ID.
 	Cluster uint64
@@ -67,8 +65,8 @@ type Undo struct {
 	failed      map[string]string
 }
 
-// Begin checks that the prefix is readable, and starts to watch it. The undo lists keys on out, but never values.
-func Begin(ctx context.Context, client *clientv3.Client, prefix string, out io.Writer) (*Undo, error) {
+// BeginUndo checks that the prefix is readable, and starts to watch it. The undo lists keys on out, but never values.
+func BeginUndo(ctx context.Context, client *clientv3.Client, prefix string, out io.Writer) (*Undo, error) {
 	first, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	resp, err := client.Get(first, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
