@@ -11,6 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
+// errConflict is returned by committer.commit if another client has changed a key of the batch.
+var errConflict = errors.New("another client is changing it at the same time")
+
 // committer writes batches of changes, and repeats a transaction that gets no response. The unanswered attempt may still
 // reach the cluster at any later time, and must then change nothing. Each write is therefore guarded by its key's revision.
 //
@@ -25,7 +28,7 @@ type committer struct {
 
 // commitResult describes a transaction and its attempts.
 type commitResult struct {
-	revision   int64 // 0 if a guard has failed in the last attempt
+	revision   int64 // 0 if the batch only deletes keys, and its response was lost
 	unanswered bool  // the outcome of an earlier attempt is unknown
 	fenced     int64 // the revision at which the witness was written again, or 0
 }
@@ -37,15 +40,16 @@ func (w *committer) offerWitness(c change) {
 	}
 }
 
-// commit writes a batch as one transaction, unless one of its keys has changed.
-func (w *committer) commit(ctx context.Context, batch []change) (result commitResult, err error) {
+// commit writes a batch as one transaction, or returns errConflict if one of its keys has changed. If an attempt gets no
+// response and a later attempt is refused, commit reads the keys to find out whether the batch was applied.
+func (w *committer) commit(ctx context.Context, batch []*change) (result commitResult, err error) {
 	var guards []clientv3.Cmp
 	var ops []clientv3.Op
 	for _, c := range batch {
 		guards = append(guards, c.guard())
 		ops = append(ops, c.op())
 	}
-	onlyCreates := len(batch) > 0 && !slices.ContainsFunc(batch, func(c change) bool { return c.ModRevision != 0 })
+	onlyCreates := len(batch) > 0 && !slices.ContainsFunc(batch, func(c *change) bool { return c.ModRevision != 0 })
 	var resp *clientv3.TxnResponse
 	if onlyCreates && w.witness != nil {
 		resp, err = w.sendWitnessed(ctx, guards, ops, &result)
@@ -59,7 +63,14 @@ func (w *committer) commit(ctx context.Context, batch []change) (result commitRe
 				"if it arrives after all of these keys have been deleted, it creates them again\n", batch[0].Key, batch[len(batch)-1].Key)
 		}
 	}
-	if err != nil || !resp.Succeeded {
+	if err == nil && !resp.Succeeded {
+		err = errConflict
+	}
+	if result.unanswered && (errors.Is(err, errConflict) || exceedsLimit(err)) { // the first endpoint may have higher limits
+		result.revision, err = w.confirm(ctx, batch, err)
+		return result, err
+	}
+	if err != nil {
 		return result, err
 	}
 	result.revision = resp.Header.Revision
@@ -71,13 +82,32 @@ func (w *committer) commit(ctx context.Context, batch []change) (result commitRe
 	return result, nil
 }
 
+// confirm returns refusal unless the cluster has every write of a batch. It returns the revision of the batch, which is
+// the oldest one among its keys, or 0 if it only deletes keys.
+func (w *committer) confirm(ctx context.Context, batch []*change, refusal error) (revision int64, err error) {
+	versions, _, err := readKeys(ctx, w.client, batch, 0)
+	if err != nil {
+		return 0, err
+	}
+	for i, kv := range versions {
+		switch c := batch[i]; {
+		case c.Action == remove && kv == nil:
+		case c.Action == remove, kv == nil, !c.matches(kv):
+			return 0, refusal
+		case revision == 0, kv.ModRevision < revision:
+			revision = kv.ModRevision
+		}
+	}
+	return revision, nil
+}
+
 // sendWitnessed sends a transaction that also guards the witness, and fences its unanswered attempts. It returns neither
 // a response nor an error if the witness is of no use, because it has changed or does not fit into the transaction.
 func (w *committer) sendWitnessed(ctx context.Context, guards []clientv3.Cmp, ops []clientv3.Op, result *commitResult) (resp *clientv3.TxnResponse, err error) {
 	witness := w.witness
 	read := clientv3.OpGet(witness.Key, clientv3.WithKeysOnly())
 	resp, result.unanswered, err = w.send(ctx, clientv3.OpTxn(append(guards, witness.guard()), ops, []clientv3.Op{read}))
-	if isTooLarge(err) || errors.Is(err, rpctypes.ErrTooManyOps) {
+	if exceedsLimit(err) {
 		return nil, nil
 	}
 	if err != nil {

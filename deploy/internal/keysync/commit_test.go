@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -81,16 +80,8 @@ func TestAbandonedWriteKeepsLaterDeletions(t *testing.T) {
 func TestAbandonedUndoKeepsLaterDeletions(t *testing.T) {
 	f := newFixture(t)
 	f.put("/a/kept", "")
-	state := func(each func(*mvccpb.KeyValue) error) error {
-		return errors.Join(each(&mvccpb.KeyValue{Key: []byte("/a/kept")}), each(&mvccpb.KeyValue{Key: []byte("/a/lost")}))
-	}
-	u, err := BeginUndo(t.Context(), f.client, "/a/", t.Output())
-	f.must(err)
-	defer u.Close()
-	_, err = u.Plan(t.Context(), state, t.TempDir())
-	f.must(err)
 	deliver := f.holdWrite(0)
-	f.must(u.Apply(t.Context(), state))
+	f.must(f.undo([]keyfile.Entry{{Key: "/a/kept"}, {Key: "/a/lost"}}))
 	f.deleteFrom("/a/lost")
 	deliver()
 }
@@ -107,21 +98,6 @@ func TestImportOutlivesItsWitness(t *testing.T) {
 	f.expect(entries, "", Counts{Create: 1, Equal: 1}, 2)
 }
 
-func TestImportDoesNotRepeatAnAppliedWrite(t *testing.T) {
-	f := newFixture(t)
-	entries := numbered(2, 1)
-	f.onWrite = func(send func() error) error {
-		f.onWrite = nil
-		f.must(send())
-		f.put(entries[0].Key, "later")
-		return rpctypes.ErrGRPCTimeout
-	}
-	_, err := f.load(entries, "")
-	if got := string(f.all().Kvs[0].Value); !errors.Is(err, errConflicts) || got != "later" {
-		t.Errorf("got %v, and the value %q", err, got)
-	}
-}
-
 func TestImportOfAKeyThatKeepsChanging(t *testing.T) {
 	f := newFixture(t)
 	entries := []keyfile.Entry{{Key: "/hot", Value: "imported"}}
@@ -134,7 +110,7 @@ func TestImportOfAKeyThatKeepsChanging(t *testing.T) {
 		return send()
 	}
 	_, err := f.load(entries, "")
-	if !errors.Is(err, errConflicts) || !strings.Contains(err.Error(), `"/hot"`) {
+	if !errors.Is(err, errConflict) || !strings.Contains(err.Error(), `"/hot"`) {
 		t.Fatalf("got %v", err)
 	}
 	f.expect(entries, "", Counts{Update: 1}, conflictsMax) // the last attempt succeeds

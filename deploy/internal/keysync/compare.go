@@ -36,6 +36,8 @@ type change struct {
 	Value                       []byte
 	Lease                       int64
 	ModRevision, createRevision int64
+	// unanswered is true once an attempt to write the change has an unknown outcome.
+	unanswered bool
 }
 
 func (c change) matches(kv *mvccpb.KeyValue) bool {
@@ -106,6 +108,26 @@ func (u *Undo) compare(ctx context.Context, state State, revision int64, f func(
 		_, err = seek(nil)
 	}
 	return err
+}
+
+// readKeys returns the cluster's version of each key of a batch, or nil for an absent key, and the cluster's current
+// revision. It reads all keys at the given revision, or at the current revision if that is 0.
+func readKeys(ctx context.Context, client *clientv3.Client, batch []*change, revision int64) ([]*mvccpb.KeyValue, int64, error) {
+	reads := make([]clientv3.Op, len(batch))
+	for i, c := range batch {
+		reads[i] = clientv3.OpGet(c.Key, clientv3.WithRev(revision))
+	}
+	resp, err := query(ctx, client, nil, reads)
+	if err != nil {
+		return nil, 0, err
+	}
+	versions := make([]*mvccpb.KeyValue, len(batch))
+	for i := range batch {
+		if kvs := resp.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
+			versions[i] = kvs[0]
+		}
+	}
+	return versions, resp.Header.Revision, nil
 }
 
 type leaseCache map[int64]bool

@@ -25,8 +25,6 @@ const (
 	shownKeyBytesMax = 100
 )
 
-var errConflicts = errors.New("another client is changing it at the same time")
-
 // Import is one run: Plan, and optionally Apply. Unlike an undo, an import overwrites a concurrent write, unless that
 // write may have followed its own. It never changes a key that has a lease.
 type Import struct {
@@ -84,22 +82,15 @@ func (m *Import) planPrune(ctx context.Context, entries []keyfile.Entry, prefix 
 // compare reads the keys of a batch in one transaction, sets the action and the revision of each change, and passes the
 // change to observe. A key that was skipped once stays skipped.
 func (m *Import) compare(ctx context.Context, batch []*change) error {
-	reads := make([]clientv3.Op, len(batch))
-	for i, c := range batch {
-		reads[i] = clientv3.OpGet(c.Key, clientv3.WithRev(m.revision))
-	}
-	resp, err := m.query(ctx, nil, reads)
+	versions, current, err := readKeys(ctx, m.Client, batch, m.revision)
 	if err != nil {
 		return err
 	}
 	if m.observe != nil && m.revision == 0 {
-		m.revision = resp.Header.Revision
+		m.revision = current
 	}
 	for i, c := range batch {
-		var kv *mvccpb.KeyValue
-		if kvs := resp.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
-			kv = kvs[0]
-		}
+		kv := versions[i]
 		c.ModRevision = kv.GetModRevision()
 		switch {
 		case kv.GetLease() != 0:
@@ -125,13 +116,13 @@ func (m *Import) compare(ctx context.Context, batch []*change) error {
 
 // Apply writes the plan, the deletions last. Its error says how many changes it has made.
 func (m *Import) Apply(ctx context.Context) error {
-	writes := slices.DeleteFunc(slices.Clone(m.changes), func(c *change) bool { return !c.isWrite() })
+	writes := writesIn(m.changes)
 	if len(writes) == 0 {
 		return nil
 	}
 	// A transaction whose comparison always fails shows whether the cluster accepts the largest change.
 	largest := slices.MaxFunc(writes, func(a, b *change) int { return cmp.Compare(a.size(), b.size()) })
-	_, err := m.query(ctx, []clientv3.Cmp{clientv3.Compare(clientv3.Version(largest.Key), "<", 0)}, []clientv3.Op{largest.op()})
+	_, err := query(ctx, m.Client, []clientv3.Cmp{clientv3.Compare(clientv3.Version(largest.Key), "<", 0)}, []clientv3.Op{largest.op()})
 	if err != nil {
 		return fmt.Errorf("nothing was changed: %w", explain([]*change{largest}, err))
 	}
@@ -147,87 +138,50 @@ func (m *Import) Apply(ctx context.Context) error {
 }
 
 // write commits a batch as one transaction. If another client has changed one of the keys, write compares the batch
-// again and rebuilds the transaction.
+// again and rebuilds the transaction. It does not do so after an attempt without a response, which may have been part of
+// a larger batch: the other client's value may be newer than that attempt.
 func (m *Import) write(ctx context.Context, batch []*change) error {
 	for range conflictsMax {
-		var writes []change
-		for _, c := range batch {
-			if c.isWrite() {
-				writes = append(writes, *c)
-			}
-		}
+		writes := writesIn(batch)
 		result, err := m.committer.commit(ctx, writes)
-		if err != nil || result.revision != 0 {
-			return err
+		for _, c := range writes {
+			c.unanswered = c.unanswered || result.unanswered
 		}
-		if result.unanswered {
-			return m.confirm(ctx, writes)
+		if !errors.Is(err, errConflict) || slices.ContainsFunc(writes, func(c *change) bool { return c.unanswered }) {
+			return err
 		}
 		err = m.compare(ctx, batch)
 		if err != nil {
 			return err
 		}
 	}
-	return errConflicts
+	return errConflict
 }
 
-// confirm returns errConflicts unless the cluster has all writes of a transaction whose response was lost.
-// A key that differs must not be written again, because its value may be newer than that transaction.
-func (m *Import) confirm(ctx context.Context, writes []change) error {
-	batch := make([]*change, len(writes))
-	for i := range writes {
-		batch[i] = &writes[i]
-	}
-	err := m.compare(ctx, batch)
-	if err != nil {
-		return err
-	}
-	for _, c := range batch {
-		deleted := c.Action == remove && c.ModRevision == 0
-		if c.Action != equal && !deleted {
-			return errConflicts
-		}
-	}
-	return nil
+// writesIn returns the changes that need a write.
+func writesIn(changes []*change) []*change {
+	return slices.DeleteFunc(slices.Clone(changes), func(c *change) bool { return !c.isWrite() })
 }
 
-// query sends a transaction that changes nothing, and is therefore safe to repeat.
-func (m *Import) query(ctx context.Context, guards []clientv3.Cmp, ops []clientv3.Op) (*clientv3.TxnResponse, error) {
-	return retry(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
-		return m.Client.Txn(ctx).If(guards...).Then(ops...).Commit()
-	})
-}
-
-// inBatches passes the changes to f in batches that fit into a transaction, and returns how many f has accepted.
-// It halves a batch that exceeds a limit of the cluster.
+// inBatches passes the changes to f in batches, and returns how many f has accepted. It stops at the first batch that
+// fails for another reason than a limit. Changes that fit into one transaction are one batch, even without a witness.
 func (m *Import) inBatches(ctx context.Context, step string, changes []*change, f func(context.Context, []*change) error) (done int, err error) {
-	opsMax := batchOpsMax
-	if len(changes) > opsMax {
-		opsMax = witnessedOpsMax
+	batches := batcher{opsMax: batchOpsMax, bytesMax: requestBytesMax, react: explain}
+	if len(changes) > batchOpsMax {
+		batches.opsMax = witnessedOpsMax
 	}
-	for done < len(changes) {
-		m.Progress(step, int64(done), int64(len(changes)))
-		batch, bytes := changes[done:min(done+opsMax, len(changes))], 0
-		for i, c := range batch {
-			if bytes += c.size(); bytes > requestBytesMax && i > 0 {
-				batch = batch[:i]
-				break
-			}
-		}
-		err := f(ctx, batch)
-		for len(batch) > 1 && (isTooLarge(err) || errors.Is(err, rpctypes.ErrTooManyOps)) {
-			batch = batch[:len(batch)/2]
-			if !isTooLarge(err) {
-				opsMax = len(batch)
-			}
-			err = f(ctx, batch)
-		}
+	batches.send = func(ctx context.Context, batch []*change) error {
+		m.Progress(step, int64(batches.done), int64(len(changes)))
+		return f(ctx, batch)
+	}
+	for _, c := range changes {
+		err = batches.add(ctx, c)
 		if err != nil {
-			return done, explain(batch, err)
+			return batches.done, err
 		}
-		done += len(batch)
 	}
-	return done, nil
+	err = batches.flush(ctx)
+	return batches.done, err
 }
 
 // explain names the keys of a batch if they can be the cause of its error.
@@ -236,7 +190,7 @@ func explain(batch []*change, err error) error {
 	switch {
 	case isTooLarge(err):
 		return fmt.Errorf(`the key "%s" and its value are too large; raise the cluster's --max-request-bytes: %w`, first, err)
-	case errors.Is(err, rpctypes.ErrPermissionDenied), errors.Is(err, errConflicts):
+	case errors.Is(err, rpctypes.ErrPermissionDenied), errors.Is(err, errConflict):
 		return fmt.Errorf(`one of the keys from "%s" to "%s": %w`, first, keytext.Shorten([]byte(batch[len(batch)-1].Key), shownKeyBytesMax), err)
 	case errors.Is(err, context.Canceled):
 		return errors.New("interrupted")

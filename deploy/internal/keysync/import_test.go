@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
@@ -85,6 +86,42 @@ func (f *fixture) load(entries []keyfile.Entry, prune string) (Counts, error) {
 		err = m.Apply(f.Context())
 	}
 	return m.Report(io.Discard, false), err
+}
+
+// undo returns the prefix /a/ to a state that has the entries. Its output goes to f.warnings.
+func (f *fixture) undo(entries []keyfile.Entry) error {
+	state := func(each func(*mvccpb.KeyValue) error) error {
+		for _, e := range entries {
+			err := each(&mvccpb.KeyValue{Key: []byte(e.Key), Value: []byte(e.Value)})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	u, err := BeginUndo(f.Context(), f.client, "/a/", &f.warnings)
+	f.must(err)
+	defer u.Close()
+	_, err = u.Plan(f.Context(), state, f.TempDir())
+	f.must(err)
+	return u.Apply(f.Context(), state)
+}
+
+// loseResponse applies the next write, calls between, and reports a timeout. The second attempt fails with second,
+// unless that is nil.
+func (f *fixture) loseResponse(between func(), second error) {
+	f.onWrite = func(send func() error) error {
+		f.must(send())
+		between()
+		f.onWrite = func(send func() error) error {
+			f.onWrite = nil
+			if second != nil {
+				return second
+			}
+			return send()
+		}
+		return rpctypes.ErrGRPCTimeout
+	}
 }
 
 // expect imports the entries, and checks the counts and the number of revisions that the import adds.

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/migrate"
 	"github.com/quartet-kv/quartet/services/lib/clock"
@@ -34,6 +35,13 @@ func retry[Response any](ctx context.Context, request func(context.Context) (Res
 			return resp, err
 		}
 	}
+}
+
+// query sends a transaction that changes nothing, and is therefore safe to repeat.
+func query(ctx context.Context, client *clientv3.Client, guards []clientv3.Cmp, ops []clientv3.Op) (*clientv3.TxnResponse, error) {
+	return retry(ctx, func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		return client.Txn(ctx).If(guards...).Then(ops...).Commit()
+	})
 }
 
 func isTransient(err error) bool {

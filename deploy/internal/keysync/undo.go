@@ -52,7 +52,6 @@ type Undo struct {
 	out       io.Writer
 	keys      int64 // in the prefix at Before
 	changes   *os.File
-	batchOps  int
 	committer committer
 	stopWatch context.CancelFunc
 	watchDone chan struct{}
@@ -75,7 +74,7 @@ func BeginUndo(ctx context.Context, client *clientv3.Client, prefix string, out 
 	}
 	u := &Undo{
 		Before: resp.Header.Revision, Cluster: resp.Header.ClusterId,
-		client: client, prefix: prefix, out: out, keys: resp.Count, batchOps: witnessedOpsMax,
+		client: client, prefix: prefix, out: out, keys: resp.Count,
 		committer: committer{client: client, warnings: out},
 		watchDone: make(chan struct{}), own: map[int64]bool{}, lostDeletes: map[string]bool{}, failed: map[string]string{},
 	}
