@@ -15,7 +15,7 @@
 //	watch.go             the checks of the data directory and the member list while a log is open
 //	rejoin.go            the token that lets a removed member join again
 //	tools.go             offline tools: ForceNewCluster, RepairLog, InspectLog
-//	store_fit.go         how these tools compare a log with its store
+//	store_fit.go         how these tools use the comparison of a log with its store
 //	seed.go              CreateLog: the first log of a cluster that continues from existing data
 //	internal/bootstrap   first start, join, and detection of a lost log
 //	internal/heal        the decisions of a member without a usable log, and about a log that must be given up

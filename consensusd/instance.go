@@ -209,7 +209,7 @@ func (in *instance) meet(start *consensuspb.DeliverStart) error {
 		return errs.ErrLogMismatch
 	}
 	// A store of a later epoch belongs to this member too: the log of that epoch is gone.
-	foreign := start.ClusterId != 0 && start.ClusterId != id.Cluster
+	foreign := id.Foreign(start)
 	unrelated := uint64(store.Epoch) < id.Epoch || foreign
 	if store.Index == 0 {
 		unrelated = id.Rejects(start)

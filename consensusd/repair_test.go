@@ -160,6 +160,27 @@ func TestForcedRecoveryPrefersTheStoreToUncommittedEntries(t *testing.T) {
 	m.requirePayloads(t, "a", "b")
 }
 
+// The store has entries that a forced recovery has left out, and the next epoch has used their indexes again.
+func TestLogDoesNotCompleteASupersededStore(t *testing.T) {
+	t.Parallel()
+	c, m := rolledBack(t)
+	superseded := m.store.describe()
+	_, err := consensusd.ForceNewCluster(m.cfg.DataDir, nil, discard)
+	m.must(err)
+	m.store = newStore(m)
+	m.start()
+	propose(t, c.leader(), "x", "y", "z")
+	m.halt()
+	err = consensusd.ReadLogAfterStore(m.cfg.DataDir, superseded, discard, func(*consensuspb.Entry) error { return nil })
+	if err == nil || !strings.Contains(err.Error(), "does not continue the store") {
+		t.Errorf("reading the log returned %v", err)
+	}
+	r, err := consensusd.ForceNewCluster(m.cfg.DataDir, superseded, discard)
+	if err != nil || r.Last != uint64(m.store.position().Index) {
+		t.Errorf("the next recovery returned %+v, %v, but the log has every entry", r, err)
+	}
+}
+
 func TestRepairRefusesAStoreThatDoesNotFit(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, func(cfg *consensusd.Config) { cfg.LogTailEntries = 0 })

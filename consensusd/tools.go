@@ -60,11 +60,11 @@ func ForceNewCluster(dataDir string, store *consensuspb.DeliverStart, log *slog.
 	}
 	d := &node.DiskStorage{Log: l, ID: id}
 	alone, meta, err := node.Alone(d, id)
-	var f fit
+	var f deliver.Fit
 	if err == nil {
 		f, err = checkComplete(d, store)
 	}
-	if err == nil && f == storeAhead {
+	if err == nil && f == deliver.StoreAhead {
 		meta.Applied, err = restart(l, store, true, false)
 	} else if err == nil {
 		err = l.SetMeta(node.EncodeMeta(alone, meta))
@@ -77,7 +77,7 @@ func ForceNewCluster(dataDir string, store *consensuspb.DeliverStart, log *slog.
 
 // checkComplete returns an error unless the store belongs to the log, and the two hold the cluster's state.
 // A nil store counts as one that the log continues.
-func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) (f fit, err error) {
+func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) (f deliver.Fit, err error) {
 	meta, err := d.Meta()
 	if err == nil && store != nil {
 		f, err = compareStore(d, store)
@@ -89,11 +89,11 @@ func checkComplete(d *node.DiskStorage, store *consensuspb.DeliverStart) (f fit,
 	st.First, _ = d.FirstIndex() // neither call can fail
 	st.Last, _ = d.LastIndex()
 	switch {
-	case f == otherHistory:
+	case f == deliver.OtherHistory:
 		return f, errOtherHistory
-	case f == conflict:
+	case f == deliver.Conflict:
 		return f, bootstrap.ErrForceLost
-	case f == gap, f == logContinues && !consensus.Complete(st):
+	case f == deliver.Gap, f == deliver.Continues && !consensus.Complete(st):
 		return f, ErrIncomplete
 	}
 	return f, nil
@@ -153,33 +153,33 @@ func repair(l *raftlog.Log, marker *bootstrap.Marker, damage error, store *conse
 	if err != nil {
 		return r, err
 	}
-	f := logContinues
+	f := deliver.Continues
 	if store != nil {
 		f, err = compareStore(&node.DiskStorage{Log: l, ID: id}, store)
 	}
 	lost, at := marker.CheckLog(true) != nil, logid.FromProto(store.GetAfter())
 	// A log that was created after a loss has another history than the store.
-	replaced := lost && !at.IsZero() && (store.ClusterId == 0 || store.ClusterId == id.Cluster)
+	replaced := lost && !at.IsZero() && !id.Foreign(store)
 	switch {
 	case err != nil:
 		return r, err
 	case lost && store == nil:
 		return r, errors.New("the log has lost entries, and there is no store to recover from; check the store's directory")
-	case f == otherHistory && !replaced:
+	case f == deliver.OtherHistory && !replaced:
 		return r, errOtherHistory
-	case f == gap && (lost || damage != nil):
+	case f == deliver.Gap && (lost || damage != nil):
 		return r, errors.New("nothing was changed, because the store lacks entries that the log no longer has. Check the store's directory, " +
 			"repair another member, or restore a backup. quartet store snapshot --accept-loss saves the store without the log's writes")
 	case damage != nil:
 		r.Damage = damage
 	case lost:
 		r.Damage = errors.New("an earlier start found that the log had lost entries")
-	case f == conflict, f == storeAhead && len(meta.State.Members) == 1: // only a peer can take a store ahead
+	case f == deliver.Conflict, f == deliver.StoreAhead && len(meta.State.Members) == 1: // only a peer can take a store ahead
 		r.Damage = fmt.Errorf("the log was rolled back: it lacks the entry %s, which the store has applied", at)
 	default:
 		return r, nil
 	}
-	r.StoreOnly = f != logContinues
+	r.StoreOnly = f != deliver.Continues
 	r.Last, err = restart(l, store, r.StoreOnly, r.StoreOnly && (lost || damage == nil))
 	return r, err
 }
@@ -314,16 +314,19 @@ func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slo
 	if err != nil {
 		return err
 	}
-	f, err := compareStore(&node.DiskStorage{Log: l, ID: id}, store)
-	switch {
-	case err != nil, f == storeAhead: // a store follows other members once its consensusd has stopped
+	summary, err := summarize(&node.DiskStorage{Log: l, ID: id})
+	if err != nil {
 		return err
-	case f == gap:
-		return ErrIncomplete
-	case f != logContinues:
-		return errors.New("the log does not continue the store")
 	}
-	return eachEntry(l, store.GetAfter().GetIndex(), each)
+	switch summary.Compare(store) {
+	case deliver.Continues:
+		return eachEntry(l, store.GetAfter().GetIndex(), each)
+	case deliver.StoreAhead: // a store follows other members once its consensusd has stopped
+		return nil
+	case deliver.Gap, deliver.TooOld:
+		return ErrIncomplete
+	}
+	return errors.New("the log does not continue the store")
 }
 
 // ReadLog calls each with the payload, which may be empty, of every retained entry after an index. The member must be stopped.

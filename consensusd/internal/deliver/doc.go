@@ -16,7 +16,7 @@
 //  2. The ring is contiguous and ends at the ready index. Older entries are read from the log. If they have
 //     been truncated, the stream fails with ErrLogTruncated.
 //  3. The batches of a stream are contiguous. The first batch follows the position that the store named,
-//     whose term has been compared with the log. The store's origin does not differ from the log's.
+//     which LogSummary.Compare has accepted, and whose term has been compared with the log.
 //  4. While the member waits for its store to reach the index of a snapshot (Await), the log is treated as
 //     truncated up to that index. The synced index that the local store reports counts even before the log
 //     contains the store's position.

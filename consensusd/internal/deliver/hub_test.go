@@ -39,6 +39,11 @@ func entries(term, from, to uint64, size int) (out []*raftpb.Entry) {
 	return out
 }
 
+// storeAt returns the first message of a store of which only the position is known.
+func storeAt(at logid.ID) *consensuspb.DeliverStart {
+	return &consensuspb.DeliverStart{After: at.Proto()}
+}
+
 // fill appends to the log and advances the hub.
 func fill(t *testing.T, log *raft.MemoryStorage, h *Hub, e []*raftpb.Entry) {
 	t.Helper()
@@ -104,7 +109,7 @@ func TestMembershipEntriesAreDeliveredEmpty(t *testing.T) {
 	}
 }
 
-func TestTruncatedPositions(t *testing.T) {
+func TestStreamEndsWhenItsEntriesAreTruncated(t *testing.T) {
 	log := raft.NewMemoryStorage()
 	h := newHub(log, 0)
 	fill(t, log, h, entries(1, 1, 100, 10))
@@ -112,19 +117,6 @@ func TestTruncatedPositions(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.mu.ring, h.mu.ringBytes = nil, 0 // as after a restart
-	ctx := context.Background()
-	for id, want := range map[logid.ID]error{
-		{}:                              errs.ErrLogTruncated,
-		{Epoch: 1, Index: 49, Term: 1}:  errs.ErrLogTruncated,
-		{Epoch: 1, Index: 50, Term: 1}:  nil,
-		{Epoch: 1, Index: 100, Term: 1}: nil,
-		{Epoch: 1, Index: 100, Term: 2}: errs.ErrLogMismatch,
-		{Epoch: 2, Index: 100, Term: 1}: errs.ErrLogMismatch,
-	} {
-		if err := h.locate(ctx, id, 0); !errors.Is(err, want) || (err == nil) != (want == nil) {
-			t.Errorf("%v: %v, want %v", id, err, want)
-		}
-	}
 	if _, _, err := h.next(10); !errors.Is(err, errs.ErrLogTruncated) {
 		t.Errorf("a stream whose entries went away got %v", err)
 	}
@@ -136,12 +128,12 @@ func TestStoreAheadOfTheLogWaitsAWhile(t *testing.T) {
 	fill(t, log, h, entries(1, 1, 10, 10))
 	h.waitMax = 20 * time.Millisecond
 	ahead := logid.ID{Epoch: 1, Index: 15, Term: 1}
-	if err := h.locate(context.Background(), ahead, 9); !errors.Is(err, errs.ErrNotReady) {
+	if err := h.locate(context.Background(), storeAt(ahead)); !errors.Is(err, errs.ErrNotReady) {
 		t.Errorf("got %v", err)
 	}
 	h.waitMax = time.Minute
 	found := make(chan error, 1)
-	go func() { found <- h.locate(context.Background(), ahead, 9) }()
+	go func() { found <- h.locate(context.Background(), storeAt(ahead)) }()
 	fill(t, log, h, entries(1, 11, 14, 10))
 	fill(t, log, h, entries(1, 15, 20, 10))
 	if err := <-found; err != nil {
@@ -219,13 +211,13 @@ func TestAwaitedStore(t *testing.T) {
 		t.Errorf("a store that follows: %v", err)
 	}
 	at := func(i uint64) logid.ID { return logid.ID{Epoch: 1, Index: logid.Index(i), Term: 1} }
-	if err := h.locate(context.Background(), at(49), 9); !errors.Is(err, errs.ErrLogTruncated) {
+	if err := h.locate(context.Background(), storeAt(at(49))); !errors.Is(err, errs.ErrLogTruncated) {
 		t.Errorf("a store that has less: %v", err)
 	}
 	own := &stream{hub: h, name: "own", wake: make(chan struct{}, 1)}
 	h.enter(own, 49)
 	found := make(chan error, 1)
-	go func() { found <- h.locate(context.Background(), at(60), 9) }()
+	go func() { found <- h.locate(context.Background(), storeAt(at(60))) }()
 	h.progress(own, at(60), at(60))
 	<-said
 	if p := h.Progress(); p.OwnSynced != 60 || p.Synced != 0 {
@@ -247,18 +239,6 @@ func TestAwaitedStore(t *testing.T) {
 	}
 }
 
-// TestLogOfALaterEpochBeginsWithAState: an empty store would lack it.
-func TestLogOfALaterEpochBeginsWithAState(t *testing.T) {
-	h := newHub(raft.NewMemoryStorage(), 0)
-	h.id.Epoch, h.id.Origin = 2, 2
-	if err := h.locate(context.Background(), logid.ID{}, 0); !errors.Is(err, errs.ErrLogTruncated) {
-		t.Errorf("an empty store: %v", err)
-	}
-	if err := h.locate(context.Background(), logid.ID{Epoch: 2}, 0); err != nil {
-		t.Errorf("a restored store: %v", err)
-	}
-}
-
 // Neither a restored nor an empty store may start on a seeded log that a quorum has not accepted.
 func TestUnconfirmedSeedKeepsStoresWaiting(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -274,38 +254,17 @@ func TestUnconfirmedSeedKeepsStoresWaiting(t *testing.T) {
 			h := newHub(raft.NewMemoryStorage(), 0)
 			h.id.Epoch, h.id.Origin = 2, 2
 			h.SetState(State{Unconfirmed: true})
-			if err := h.locate(t.Context(), c.store, 0); !errors.Is(err, errs.ErrNotReady) {
+			if err := h.locate(t.Context(), storeAt(c.store)); !errors.Is(err, errs.ErrNotReady) {
 				t.Errorf("%s, unconfirmed: %v", name, err)
 			}
 			located := make(chan error)
-			go func() { located <- h.locate(t.Context(), c.store, 0) }()
+			go func() { located <- h.locate(t.Context(), storeAt(c.store)) }()
 			synctest.Wait()
 			c.confirm(h)
 			if err := <-located; !errors.Is(err, c.want) {
 				t.Errorf("%s, confirmed: %v, want %v", name, err, c.want)
 			}
 		})
-	}
-}
-
-// TestLaterEpochContinues: what an earlier epoch had up to the fork is history, and
-// what came after it elsewhere is not.
-func TestLaterEpochContinues(t *testing.T) {
-	log := raft.NewMemoryStorage()
-	h := newHub(log, 0)
-	h.id.Epoch, h.id.Origin, h.id.Fork = 2, 1, 10
-	fill(t, log, h, entries(3, 1, 20, 10))
-	for id, want := range map[logid.ID]error{
-		{}:                             nil,
-		{Epoch: 1, Index: 10, Term: 3}: nil,
-		{Epoch: 1, Index: 9, Term: 2}:  errs.ErrLogMismatch,
-		{Epoch: 1, Index: 11, Term: 3}: errs.ErrLogMismatch,
-		{Epoch: 2, Index: 20, Term: 3}: nil,
-		{Epoch: 3, Index: 10, Term: 3}: errs.ErrLogMismatch,
-	} {
-		if err := h.locate(context.Background(), id, 9); !errors.Is(err, want) {
-			t.Errorf("%v: %v, want %v", id, err, want)
-		}
 	}
 }
 

@@ -92,6 +92,11 @@ type Identity struct {
 	AutoRestored bool
 }
 
+// Foreign reports whether a store is known to belong to another cluster.
+func (id Identity) Foreign(store *consensuspb.DeliverStart) bool {
+	return store.GetClusterId() != 0 && store.GetClusterId() != id.Cluster
+}
+
 // Rejects reports whether a store's data is known to begin with other data than the log.
 func (id Identity) Rejects(store *consensuspb.DeliverStart) bool {
 	at := logid.FromProto(store.GetAfter())

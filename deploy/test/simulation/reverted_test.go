@@ -58,6 +58,7 @@ var reverts = []struct {
 	}, "consensusd", "TestForcedRecoveryNeedsCompleteData"},
 	{"restored-store-accepts-any-log", `Theme:mistakes.*LogTailEntries:10000`, `had been seen|not linearizable|stores differ`, []seeded.Edit{
 		{File: "services/lib/logid/origin.go", From: "return History{Epoch: o.Epoch,", To: "return false && History{Epoch: o.Epoch,"},
+		{File: "consensusd/internal/deliver/fit.go", From: "epoch > l.ID.Epoch:", To: "index != 0 && epoch > l.ID.Epoch:"},
 		{File: "stored/internal/apply/machine.go", From: "if m.pos.Log.Epoch != 0 && logid.Epoch(r.Epoch)", To: "if m.pos.Log.Index != 0 && logid.Epoch(r.Epoch)"},
 	}, "consensusd", "TestLogThatBeganEmptyRefusesRestoredStores"},
 	{"log-fills-its-disk", `Theme:mistakes.*LogLagBytes:536870912.*LogDiskBytes:1.*LogBytesMax:0`, `has ended: .*no space left`, []seeded.Edit{
