@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -35,6 +36,12 @@ import (
 // waitMax limits every wait. Only a failing test reaches it.
 const waitMax = 2 * time.Minute
 
+// TestMain sets gRPC's logger before any test uses gRPC. A daemon's command would otherwise set it while a client dials.
+func TestMain(m *testing.M) {
+	daemon.SetDefaultLog(slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	m.Run()
+}
+
 func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -42,11 +49,20 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
+// errorOf drops the response of a call.
+func errorOf[T any](_ T, err error) error { return err }
+
+// within returns a context with a timeout, or without a deadline if the timeout is 0.
+func within(t *testing.T, timeout time.Duration) context.Context {
+	if timeout == 0 {
+		return t.Context()
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
+
+func testContext(t *testing.T) context.Context { return within(t, waitMax) }
 
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()

@@ -25,11 +25,7 @@ func inside(i int) func(*gatewayd.Config) {
 	}
 }
 
-func soon(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), longWait)
-	t.Cleanup(cancel)
-	return ctx
-}
+func soon(t *testing.T) context.Context { return within(t, longWait) }
 
 // rejoinWithoutVote adds a removed member again. Its store receives no entries, which prevents the promotion.
 func (c *testCluster) rejoinWithoutVote(t *testing.T, i int) {

@@ -40,8 +40,6 @@ func enableAuth(t *testing.T, client *clientv3.Client) (tokens map[string]string
 	return tokens
 }
 
-func errorOf[T any](_ T, err error) error { return err }
-
 func TestKeepAlivesAreServedDuringALongCommand(t *testing.T) {
 	const kept, revoked, unknown, ttl = 1, 2, 3, 3
 	for _, c := range []struct {

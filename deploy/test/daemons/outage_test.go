@@ -27,16 +27,6 @@ func (g *gateway) cutOff(t *testing.T) {
 	})
 }
 
-// within returns a context with a timeout, or without a deadline if the timeout is 0.
-func within(t *testing.T, timeout time.Duration) context.Context {
-	if timeout == 0 {
-		return t.Context()
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 func TestRetriesOfClientv3OutlastAnOutage(t *testing.T) {
 	for timeout, outage := range map[time.Duration]time.Duration{
 		0:                90 * time.Second,
@@ -56,12 +46,12 @@ func TestRetriesOfClientv3OutlastAnOutage(t *testing.T) {
 				ctx := within(t, timeout)
 				var calls sync.WaitGroup
 				for name, call := range map[string]func() error{
-					"get":    func() error { return failure(client.Get(ctx, "k")) },
-					"put":    func() error { return failure(client.Put(ctx, "k", "v")) },
-					"grant":  func() error { return failure(client.Grant(ctx, 60)) },
-					"leases": func() error { return failure(client.Leases(ctx)) },
-					"role":   func() error { return failure(client.RoleAdd(ctx, "role")) },
-					"renew":  func() error { return failure(client.KeepAliveOnce(ctx, lease.ID)) },
+					"get":    func() error { return errorOf(client.Get(ctx, "k")) },
+					"put":    func() error { return errorOf(client.Put(ctx, "k", "v")) },
+					"grant":  func() error { return errorOf(client.Grant(ctx, 60)) },
+					"leases": func() error { return errorOf(client.Leases(ctx)) },
+					"role":   func() error { return errorOf(client.RoleAdd(ctx, "role")) },
+					"renew":  func() error { return errorOf(client.KeepAliveOnce(ctx, lease.ID)) },
 				} {
 					calls.Go(func() {
 						err := call()
@@ -81,9 +71,6 @@ func TestRetriesOfClientv3OutlastAnOutage(t *testing.T) {
 	}
 }
 
-// failure drops the response of a call.
-func failure[Response any](_ Response, err error) error { return err }
-
 func TestIsolatedEndpointFailsNoRequestOfClientv3(t *testing.T) {
 	inBubble(t, 3, func(t *testing.T, c *testCluster) {
 		gateways := map[string]*gateway{}
@@ -101,7 +88,7 @@ func TestIsolatedEndpointFailsNoRequestOfClientv3(t *testing.T) {
 					t.Fatalf("with a timeout of %v, only %d puts were refused within about an election timeout", timeout, refusedOnce)
 				}
 				began := time.Now()
-				check(t, failure(client.Put(within(t, timeout), "k", "v")))
+				check(t, errorOf(client.Put(within(t, timeout), "k", "v")))
 				took := time.Since(began)
 				if took >= refusedOnceMin && took <= refusedOnceMax {
 					refusedOnce++
@@ -109,7 +96,7 @@ func TestIsolatedEndpointFailsNoRequestOfClientv3(t *testing.T) {
 				time.Sleep(10 * time.Millisecond) // a connection that the gateway has sent away needs time to return
 			}
 			for range 20 {
-				check(t, failure(client.Get(within(t, timeout), "k")))
+				check(t, errorOf(client.Get(within(t, timeout), "k")))
 			}
 		}
 	})

@@ -75,9 +75,9 @@ func TestClientv3BehindAProxySurvives(t *testing.T) {
 				ctx := within(t, 4*outage)
 				var calls sync.WaitGroup
 				for name, call := range map[string]func() error{
-					"get":   func() error { return failure(client.Get(ctx, "k")) },
-					"put":   func() error { return failure(client.Put(ctx, "k", "v")) },
-					"renew": func() error { return failure(client.KeepAliveOnce(ctx, lease.ID)) },
+					"get":   func() error { return errorOf(client.Get(ctx, "k")) },
+					"put":   func() error { return errorOf(client.Put(ctx, "k", "v")) },
+					"renew": func() error { return errorOf(client.KeepAliveOnce(ctx, lease.ID)) },
 				} {
 					calls.Go(func() {
 						err := call()
@@ -89,7 +89,7 @@ func TestClientv3BehindAProxySurvives(t *testing.T) {
 				calls.Wait()
 				f.checkDelivery()
 				time.Sleep(time.Duration(held.TTL) * time.Second)
-				check(t, failure(f.admin.Revoke(f.ctx, held.ID))) // the lease has not expired
+				check(t, errorOf(f.admin.Revoke(f.ctx, held.ID))) // the lease has not expired
 			})
 		})
 	}

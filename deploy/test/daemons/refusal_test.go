@@ -30,19 +30,19 @@ func TestIsolatedEndpointFailsNoMemberListLockOrElection(t *testing.T) {
 		soon := func() context.Context { return within(t, 5*time.Second) }
 		gateways["m1"].cutOff(t)
 		for range 20 {
-			check(t, failure(client.MemberList(soon())))
+			check(t, errorOf(client.MemberList(soon())))
 
 			lock, err := locks.Lock(soon(), &v3lockpb.LockRequest{Name: []byte("lock"), Lease: int64(lease.ID)})
 			check(t, err)
-			check(t, failure(locks.Unlock(soon(), &v3lockpb.UnlockRequest{Key: lock.Key})))
+			check(t, errorOf(locks.Unlock(soon(), &v3lockpb.UnlockRequest{Key: lock.Key})))
 
 			won, err := elections.Campaign(soon(), &v3electionpb.CampaignRequest{Name: []byte("election"), Lease: int64(lease.ID)})
 			check(t, err)
-			check(t, failure(elections.Proclaim(soon(), &v3electionpb.ProclaimRequest{Leader: won.Leader})))
-			check(t, failure(elections.Leader(soon(), &v3electionpb.LeaderRequest{Name: []byte("election")})))
-			check(t, failure(elections.Resign(soon(), &v3electionpb.ResignRequest{Leader: won.Leader})))
+			check(t, errorOf(elections.Proclaim(soon(), &v3electionpb.ProclaimRequest{Leader: won.Leader})))
+			check(t, errorOf(elections.Leader(soon(), &v3electionpb.LeaderRequest{Name: []byte("election")})))
+			check(t, errorOf(elections.Resign(soon(), &v3electionpb.ResignRequest{Leader: won.Leader})))
 		}
-		check(t, failure(gateways["m1"].client(t).MemberList(soon(), clientv3.WithSerializable())))
+		check(t, errorOf(gateways["m1"].client(t).MemberList(soon(), clientv3.WithSerializable())))
 	})
 }
 
@@ -55,7 +55,7 @@ func TestRangeStreamWaitsForALeader(t *testing.T) {
 		time.AfterFunc(3*time.Second, g.calls.unblock)
 		stream, err := client.GetStream(within(t, time.Minute), "k")
 		check(t, err)
-		check(t, failure(clientv3.GetStreamToGetResponse(stream)))
+		check(t, errorOf(clientv3.GetStreamToGetResponse(stream)))
 	})
 }
 
@@ -65,11 +65,11 @@ func TestStoppingGatewayRefusesTheWritesThatWaitForALeader(t *testing.T) {
 		g := c.gateway(t, nil)
 		kv := etcdserverpb.NewKVClient(g.conn(t))
 		ctx := asClientv3(within(t, 10*time.Minute))
-		check(t, failure(kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("k")})))
+		check(t, errorOf(kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte("k")})))
 		g.cutOff(t)
 		time.Sleep(2 * time.Second) // a refusal sends a GOAWAY only on a connection of some age
 		result := make(chan error, 1)
-		go func() { result <- failure(kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")})) }()
+		go func() { result <- errorOf(kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k")})) }()
 		synctest.Wait()
 		g.stop()
 		err := <-result

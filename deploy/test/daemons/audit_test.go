@@ -1,4 +1,4 @@
-package guards
+package daemons
 
 import (
 	"net/http"
@@ -30,7 +30,7 @@ func TestAuditLogNamesTheCertificateOnEachRoute(t *testing.T) {
 	} {
 		t.Run(certificate, func(t *testing.T) {
 			e := startMember(t, certs, c.flags+" --audit-log-file=$dir/audit")
-			caller := client{certificate: certificate}
+			caller := visitor{certificate: certificate}
 			for route := range strings.FieldsSeq(writeRoutes) {
 				caller.put(e, route, route)
 			}

@@ -1,4 +1,4 @@
-package guards
+package daemons
 
 import (
 	"cmp"
@@ -29,8 +29,8 @@ const (
 	certificateKey = "quartet-client-certificate-bin"
 )
 
-// client describes how a test connects. The zero value uses no TLS.
-type client struct {
+// visitor describes how a client connects. The zero value uses no TLS.
+type visitor struct {
 	// certificate is a base name, or "none" for TLS without a certificate.
 	certificate    string
 	version, suite uint16
@@ -38,12 +38,12 @@ type client struct {
 }
 
 var (
-	alice     = client{certificate: "alice"}
-	bob       = client{certificate: "bob"}
-	plaintext = client{}
+	alice     = visitor{certificate: "alice"}
+	bob       = visitor{certificate: "bob"}
+	plaintext = visitor{}
 )
 
-func (c client) tls(e *endpoint) *tls.Config {
+func (c visitor) tls(e *endpoint) *tls.Config {
 	config := &tls.Config{RootCAs: trust.NewCAs(e.certs+"/ca.crt", e.log).Pool(), MinVersion: c.version, MaxVersion: c.version}
 	if c.suite != 0 {
 		config.CipherSuites = []uint16{c.suite}
@@ -56,14 +56,14 @@ func (c client) tls(e *endpoint) *tls.Config {
 	return config
 }
 
-func (c client) scheme(plain string) string {
+func (c visitor) scheme(plain string) string {
 	if c.certificate == "" {
 		return plain + "://"
 	}
 	return plain + "s://"
 }
 
-func (c client) grpc(e *endpoint) *grpc.ClientConn {
+func (c visitor) grpc(e *endpoint) *grpc.ClientConn {
 	creds := insecure.NewCredentials()
 	if c.certificate != "" {
 		creds = credentials.NewTLS(c.tls(e))
@@ -74,7 +74,7 @@ func (c client) grpc(e *endpoint) *grpc.ClientConn {
 	return conn
 }
 
-func (c client) status(e *endpoint) *gatewaypb.Cluster {
+func (c visitor) status(e *endpoint) *gatewaypb.Cluster {
 	conn := c.grpc(e)
 	defer conn.Close()
 	summary, err := gatewaypb.NewOverviewClient(conn).Get(testContext(e.t), &gatewaypb.GetRequest{})
@@ -83,7 +83,7 @@ func (c client) status(e *endpoint) *gatewaypb.Cluster {
 }
 
 // request returns the header and the body of a successful response. The header is nil after any failure.
-func (c client) request(e *endpoint, method, target, body string) (http.Header, string) {
+func (c visitor) request(e *endpoint, method, target, body string) (http.Header, string) {
 	r, err := http.NewRequestWithContext(testContext(e.t), method, c.scheme("http")+target, strings.NewReader(body))
 	check(e.t, err)
 	r.Host = cmp.Or(c.host, r.Host)
@@ -103,7 +103,7 @@ func (c client) request(e *endpoint, method, target, body string) (http.Header, 
 }
 
 // put reports whether the client can write a new key on a route. A websocket serves only streams, so it watches the key.
-func (c client) put(e *endpoint, route, key string) bool {
+func (c visitor) put(e *endpoint, route, key string) bool {
 	body := `{"key":"` + base64.StdEncoding.EncodeToString([]byte(key)) + `"}`
 	ctx := metadata.AppendToOutgoingContext(testContext(e.t), certificateKey, "root")
 	switch route {
@@ -130,4 +130,4 @@ func (c client) put(e *endpoint, route, key string) bool {
 	return strings.Contains(string(text), `"created"`) && !strings.Contains(string(text), `"canceled"`)
 }
 
-func (c client) writes(e *endpoint, route string) bool { return c.put(e, route, rand.Text()) }
+func (c visitor) writes(e *endpoint, route string) bool { return c.put(e, route, rand.Text()) }

@@ -1,4 +1,4 @@
-package guards
+package daemons
 
 import (
 	"crypto/tls"
@@ -43,7 +43,7 @@ func unaudited(e *endpoint, route string) bool {
 }
 
 func crossOrigin(e *endpoint, route string) bool {
-	foreign := client{host: "localhost"}
+	foreign := visitor{host: "localhost"}
 	header, _ := foreign.request(e, http.MethodPost, e.http+"/v3/kv/range", `{"key":"aw=="}`)
 	return foreign.writes(e, route) && (route != "JSON" || header.Get("Access-Control-Allow-Origin") != "")
 }
@@ -73,19 +73,19 @@ var guards = []guard{
 	{flag: "listen-client-urls", strict: serverTLS, lax: bothSchemes, passes: plaintext.writes, routes: allRoutes},
 	narrowed(serverTLS, "listen-client-http-urls", "https://$http", "http://$http", plainOn("JSON websocket"), "JSON websocket"),
 	narrowed(serverTLS, "console-listen", "$console", "http://$console", plainOn("console"), "console"),
-	{flag: "client-cert-auth", strict: mutualTLS + "--client-cert-auth", lax: serverTLS, passes: client{certificate: "none"}.writes, routes: allRoutes},
-	narrowed(serverTLS, "trusted-ca-file", "$certs/ca.crt", "$certs/both.crt", client{certificate: "foreign/eve"}.writes, allRoutes),
+	{flag: "client-cert-auth", strict: mutualTLS + "--client-cert-auth", lax: serverTLS, passes: visitor{certificate: "none"}.writes, routes: allRoutes},
+	narrowed(serverTLS, "trusted-ca-file", "$certs/ca.crt", "$certs/both.crt", visitor{certificate: "foreign/eve"}.writes, allRoutes),
 	added(mutualTLS, "--client-crl-file=$certs/bob.crl", bob.writes, allRoutes),
 	narrowed(mutualTLS, "client-cert-allowed-cn", "alice", "bob,alice", bob.writes, allRoutes),
 	added(mutualTLS, "--client-cert-allowed-hostname=alice.example", bob.writes, allRoutes),
-	added(serverTLS, "--tls-min-version=TLS1.3", client{certificate: "none", version: tls.VersionTLS12}.writes, allRoutes),
+	added(serverTLS, "--tls-min-version=TLS1.3", visitor{certificate: "none", version: tls.VersionTLS12}.writes, allRoutes),
 	narrowed(serverTLS, "tls-max-version", "TLS1.3", "TLS1.2", func(e *endpoint, route string) bool {
-		return !client{certificate: "none", version: tls.VersionTLS13}.writes(e, route)
+		return !visitor{certificate: "none", version: tls.VersionTLS13}.writes(e, route)
 	}, allRoutes),
-	added(serverTLS, "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", client{certificate: "none", version: tls.VersionTLS12, suite: suite}.writes, allRoutes),
+	added(serverTLS, "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", visitor{certificate: "none", version: tls.VersionTLS12, suite: suite}.writes, allRoutes),
 	added(mutualTLS, "--audit-log-file=$dir/audit", unaudited, writeRoutes),
 	narrowed("", "cors", "https://app.example", "*", crossOrigin, "JSON"),
-	narrowed("", "host-whitelist", "127.0.0.1", "127.0.0.1,other.example", client{host: "other.example"}.writes, "JSON websocket console"),
+	narrowed("", "host-whitelist", "127.0.0.1", "127.0.0.1,other.example", visitor{host: "other.example"}.writes, "JSON websocket console"),
 	added("", "--without-json", plaintext.writes, "JSON websocket"),
 	narrowed("", "enable-pprof", "false", "true", profiles, "JSON"),
 	// The console's writes have the permissions of any other route.

@@ -1,4 +1,4 @@
-package guards
+package daemons
 
 import (
 	"slices"

@@ -1,14 +1,10 @@
-package guards
+package daemons
 
 import (
-	"context"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/spf13/pflag"
@@ -18,59 +14,13 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/gatewayd"
 	"github.com/quartet-kv/quartet/services/lib/certs"
-	"github.com/quartet-kv/quartet/services/lib/daemon"
 	"github.com/quartet-kv/quartet/services/lib/dial"
 )
 
 const (
-	// waitMax limits every wait. Only a failing test reaches it.
-	waitMax = time.Minute
-
 	serverTLS = "--cert-file=$certs/server.crt --key-file=$certs/server.key --listen-client-urls=https://$client "
 	mutualTLS = serverTLS + "--trusted-ca-file=$certs/ca.crt "
 )
-
-// TestMain sets gRPC's logger before any test uses gRPC. A daemon's command would otherwise set it while a client dials.
-func TestMain(m *testing.M) {
-	daemon.SetDefaultLog(slog.New(slog.NewTextHandler(os.Stderr, nil)))
-	m.Run()
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitMax); !holds(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
-// run runs a daemon until the test ends.
-func run(t *testing.T, serve func(context.Context) error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() {
-		err := serve(ctx)
-		if ctx.Err() == nil {
-			t.Errorf("a daemon failed: %v", err)
-		}
-	})
-	t.Cleanup(running.Wait)
-	t.Cleanup(cancel)
-}
 
 // read returns the content of a file, or "" if there is none.
 func read(path string) string {
@@ -80,31 +30,20 @@ func read(path string) string {
 
 // newCertificates returns a directory with the files that the tests' flags name.
 func newCertificates(t *testing.T) string {
-	dir := t.TempDir()
-	for _, r := range []certs.Request{
-		{File: "server", Hosts: []string{"127.0.0.1"}},
-		{File: "alice", CommonName: "alice", Hosts: []string{"alice.example"}},
-		{File: "bob", CommonName: "bob", Hosts: []string{"bob.example"}},
-		{File: "unusual", CommonName: "Zoë\n"},
-		{File: "nameless", Hosts: []string{"app.example"}},
-		{File: "foreign/eve", CommonName: "eve"},
-	} {
-		ca, err := certs.Open(filepath.Join(dir, filepath.Dir(r.File)))
-		check(t, err)
-		r.File = filepath.Base(r.File)
-		cert, err := ca.Issue(r)
-		check(t, err)
-		if r.File == "bob" {
-			check(t, ca.Revoke(dir+"/bob.crl", cert))
-			check(t, ca.Revoke(dir+"/empty.crl"))
-		}
-	}
-	check(t, os.WriteFile(dir+"/both.crt", []byte(read(dir+"/ca.crt")+read(dir+"/foreign/ca.crt")), 0o600))
-	check(t, os.WriteFile(dir+"/password", []byte("secret"), 0o600))
-	return dir
+	a := newAuthority(t)
+	a.issue(t, certs.Request{File: "unusual", CommonName: "Zoë\n"})
+	a.issue(t, certs.Request{File: "nameless", Hosts: []string{"app.example"}})
+	check(t, a.Revoke(a.path("bob.crl"), a.bob))
+	check(t, a.Revoke(a.path("empty.crl")))
+	foreign, err := certs.Open(a.path("foreign"))
+	check(t, err)
+	check(t, errorOf(foreign.Issue(certs.Request{File: "eve", CommonName: "eve"})))
+	check(t, os.WriteFile(a.path("both.crt"), []byte(read(a.path("ca.crt"))+read(a.path("foreign/ca.crt"))), 0o600))
+	check(t, os.WriteFile(a.path("password"), []byte("secret"), 0o600))
+	return a.dir
 }
 
-// endpoint is a member or a separate gateway.
+// endpoint is a member or a separate gateway that takes real flags, and listens on sockets.
 type endpoint struct {
 	t                           *testing.T
 	name, dir, certs            string
