@@ -124,6 +124,7 @@ func TestCheckEnvRecognizesEachTLSFlag(t *testing.T) {
 
 // TestProtectionsReachEachProfile asks each server of both Compose files for its configuration.
 func TestProtectionsReachEachProfile(t *testing.T) {
+	skipIfShort(t)
 	dir := t.TempDir()
 	err := makeCerts(io.Discard, dir, []string{"localhost"}, nil)
 	if err != nil {
@@ -183,6 +184,7 @@ func (s composeService) requireSetting(t *testing.T, variable, flag, value strin
 }
 
 func TestCheckEnvNamesTheRightVariable(t *testing.T) {
+	skipIfShort(t)
 	check := readComposeFile(t, composeFiles[""])["check"]
 	for _, p := range envcheck.Protections[1:] {
 		v := p.Variable
@@ -201,6 +203,7 @@ func TestCheckEnvNamesTheRightVariable(t *testing.T) {
 }
 
 func TestCheckEnvFile(t *testing.T) {
+	skipIfShort(t)
 	const password = "set QUARTET_ROOT_PASSWORD"
 	const skipped = "QUARTET_ROOT_PASSWORD: Compose did not pass"
 	check := readComposeFile(t, composeFiles[""])["check"]
@@ -300,6 +303,7 @@ func TestCheckOfMembersAcceptsThePasswordAndTheKeys(t *testing.T) {
 
 // Compose fills the variables of an included file from the clone's .env, so the check receives the ignored line too.
 func TestCheckEnvNamesTheFilesThatAnIncludeIgnores(t *testing.T) {
+	skipIfShort(t)
 	const fiveMembers = "COMPOSE_FILE=docker-compose.yml:deploy/docker/five-members.yml"
 	for _, test := range []struct{ clone, application, warning string }{
 		{fiveMembers, fiveMembers, "always has three members; delete that line"},
@@ -336,6 +340,7 @@ func TestCheckEnvOfAnInclude(t *testing.T) {
 }
 
 func TestCheckEnvRecordsThatABackupIsExpected(t *testing.T) {
+	skipIfShort(t)
 	clone := t.TempDir()
 	check := readComposeFile(t, composeFiles["quartet-"])["quartet-check"]
 	check.Command[slices.Index(check.Command, "--dirs=/clone")] = "--dirs=" + clone

@@ -17,6 +17,7 @@ func checkEnv() error {
 }
 
 func TestCheckEnvNamesEachBadVariable(t *testing.T) {
+	skipIfShort(t)
 	err := checkEnv()
 	if err != nil {
 		t.Fatalf("without variables: %v", err)
@@ -55,6 +56,7 @@ func TestCheckEnvWantsCertificateAndCATogether(t *testing.T) {
 }
 
 func TestCheckEnvOutputs(t *testing.T) {
+	skipIfShort(t)
 	const bucket = "s3://backups/production?endpoint=http://127.0.0.1:1"
 	for _, test := range []struct{ name, settings, want string }{
 		{"bucket", "QUARTET_BACKUP_URL=" + bucket + " AWS_ACCESS_KEY_ID=id AWS_SECRET_ACCESS_KEY=secret", ""},

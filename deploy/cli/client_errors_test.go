@@ -162,6 +162,7 @@ func TestFailedFirstWriteNamesTheServersLog(t *testing.T) {
 }
 
 func TestTimeoutKeepsTheConnectionError(t *testing.T) {
+	t.Parallel() // it waits for a timeout
 	flags := addClientFlags(command().Flags())
 	err := flags.fs.Set("endpoints", closedAddress(t))
 	if err != nil {

@@ -41,6 +41,7 @@ func TestComposeRecord(t *testing.T) {
 
 // TestComposeAskExitsAsTheScriptsExpect takes the statuses from members.sh. The public commands must exit with 1 instead.
 func TestComposeAskExitsAsTheScriptsExpect(t *testing.T) {
+	skipIfShort(t)
 	script, err := os.ReadFile("../docker/members.sh")
 	if err != nil {
 		t.Fatal(err)

@@ -30,6 +30,7 @@ func runDrillCommand(t *testing.T, cluster *embedded.Cluster, command, report st
 }
 
 func TestDrillRevokesAllLeases(t *testing.T) {
+	skipIfShort(t)
 	const leases = 3 * revocationsMax
 	cluster := embedded.ForTest(t, 1)
 	client := cluster.Client()

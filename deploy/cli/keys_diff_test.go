@@ -46,6 +46,7 @@ func TestKeysDiffExitsLikeDiff(t *testing.T) {
 }
 
 func TestKeysCheckNeedsNoCluster(t *testing.T) {
+	skipIfShort(t)
 	for _, c := range []struct {
 		file, want string
 		status     int

@@ -67,6 +67,7 @@ func TestFailedExportEndsWithARefusedLine(t *testing.T) {
 }
 
 func TestBadInitialKeysCreateNothing(t *testing.T) {
+	skipIfShort(t)
 	var many strings.Builder
 	for i := range 1<<16 + 1 {
 		fmt.Fprintln(&many, fmt.Sprint(i, ":"))
@@ -92,6 +93,7 @@ func TestBadInitialKeysCreateNothing(t *testing.T) {
 }
 
 func TestCheckEnvCopiesTheInitialKeys(t *testing.T) {
+	skipIfShort(t)
 	for prefix, path := range composeFiles {
 		check := readComposeFile(t, path)[prefix+"check"]
 		check.keysFile = filepath.Join(t.TempDir(), "copy")
@@ -118,6 +120,7 @@ func TestCheckEnvCopiesTheInitialKeys(t *testing.T) {
 
 // TestCheckEnvReportsChangedKeys runs the check as apply.sh does, which shows the output, and as "up" does, which hides it.
 func TestCheckEnvReportsChangedKeys(t *testing.T) {
+	skipIfShort(t)
 	for prefix, path := range composeFiles {
 		check := readComposeFile(t, path)[prefix+"check"]
 		check.keysFile = filepath.Join(t.TempDir(), "copy")

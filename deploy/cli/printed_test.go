@@ -49,6 +49,7 @@ func TestPrintedFileSetsOnlyWhatWasSet(t *testing.T) {
 }
 
 func TestFileCannotOpenThePortToEverySite(t *testing.T) {
+	skipIfShort(t)
 	t.Chdir(t.TempDir())
 	advice := regexp.MustCompile(`start with (--cors=\S+) \(or (\w+)=(\S+)\)`)
 	unquote := strings.NewReplacer("'", "").Replace

@@ -32,6 +32,7 @@ import (
 // TestCompatibilityReference fails if reference/compatibility.md does not describe what a running member
 // serves and which of etcd's flags it accepts.
 func TestCompatibilityReference(t *testing.T) {
+	skipIfShort(t)
 	first, err := ports.Free(3)
 	if err != nil {
 		t.Fatal(err)

@@ -45,6 +45,7 @@ func sampleStatus(t *testing.T, name, problem string) string {
 }
 
 func TestStatusFitsTheScreenAndKeepsAllText(t *testing.T) {
+	skipIfShort(t)
 	squeeze := func(s string) string { return strings.Join(strings.Fields(s), "") }
 	short := squeeze(sampleStatus(t, "§", "¶"))
 	usual := regexp.MustCompile(`(?m)^a +1.4.0-dev +leader +1234567890 +12 +healthy$(?s:.*)^a +a +54321 +7 +99% +-\s+http://127.0.0.1:2379$`)

@@ -49,6 +49,7 @@ func ledBy(leader, size int, term, leadership uint64) *gatewaypb.Cluster {
 }
 
 func TestOnlyASecondQuorumPages(t *testing.T) {
+	skipIfShort(t)
 	type responses = []*gatewaypb.Cluster
 	outdatedView := ledBy(0, 3, 3, 30) // the members are in the next term, which the gateway has not seen yet
 	outdatedView.Members[1].Term, outdatedView.Members[2].Term = 4, 4
@@ -86,6 +87,7 @@ func TestOnlyASecondQuorumPages(t *testing.T) {
 
 // The two copies elect the same member in the same term.
 func TestClonedMemberIsASecondQuorum(t *testing.T) {
+	skipIfShort(t)
 	first, err := ports.Free(4)
 	if err != nil {
 		t.Fatal(err)

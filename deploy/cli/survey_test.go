@@ -203,6 +203,7 @@ func TestWaitingEndpointDoesNotBlameTheFlags(t *testing.T) {
 }
 
 func TestDoctorDoesNotSurveyFrozenEndpoints(t *testing.T) {
+	t.Parallel() // it waits for a timeout
 	frozen, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
