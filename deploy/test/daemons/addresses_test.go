@@ -96,6 +96,7 @@ func (b *brokenAddress) dialer(t *testing.T, name string) dial.Dialer {
 }
 
 func (b *brokenAddress) start(t *testing.T) *gateway {
+	skipIfShort(t)
 	log := slog.New(slog.NewTextHandler(b, nil))
 	b.ports = map[string]*bufconn.Listener{}
 	var members []consensusd.Member

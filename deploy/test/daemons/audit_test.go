@@ -21,6 +21,7 @@ func (e *endpoint) auditLine(prefix string) (line string) {
 }
 
 func TestAuditLogNamesTheCertificateOnEachRoute(t *testing.T) {
+	skipIfShort(t)
 	certs := newCertificates(t)
 	for certificate, c := range map[string]struct{ flags, want string }{
 		"alice":    {mutualTLS + "--client-cert-auth", `"certificate":"alice",`},

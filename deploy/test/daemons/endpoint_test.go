@@ -80,7 +80,7 @@ func newEndpoint(t *testing.T, name, certs, flags string) (e *endpoint, args []s
 
 func startMember(t *testing.T, certs, flags string) *endpoint {
 	e, args := newEndpoint(t, "member", certs, "--data-dir=$dir/data --listen-peer-urls=http://$peer --initial-advertise-peer-urls=http://$peer "+
-		"--advertise-client-urls=http://$client --heartbeat-interval=10 "+strings.ReplaceAll(flags, "--without-json", "--enable-grpc-gateway=false"))
+		"--advertise-client-urls=http://$client --heartbeat-interval=10 --engine=memory "+strings.ReplaceAll(flags, "--without-json", "--enable-grpc-gateway=false"))
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	parser := etcdflags.Register(fs)
 	allinone.AddMemberFlags(fs, &parser.Daemons)

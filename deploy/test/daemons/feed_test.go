@@ -58,6 +58,7 @@ func TestFeedReturnsToTheLocalStore(t *testing.T) {
 }
 
 func TestGapBeyondTheRingKeepsUnchangedKeysCached(t *testing.T) {
+	skipIfShort(t)
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
 		ctx := testContext(t)
 		g := c.gateway(t, func(c *gatewayd.Config) { c.CachePrefixes = []string{"k", "unchanged"} })

@@ -81,6 +81,7 @@ func requestJSONWatcher(ctx context.Context, t *testing.T, g *gateway, token str
 }
 
 func TestWatcherAtANewGatewayGetsOnlyLaterWrites(t *testing.T) {
+	skipIfShort(t)
 	for name, request := range map[string]requestWatchers{"gRPC": requestGRPCWatchers, "JSON": requestJSONWatcher} {
 		for _, withAuth := range []bool{false, true} {
 			for _, compact := range []bool{false, true} {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"runtime/debug"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -39,7 +40,16 @@ const waitMax = 2 * time.Minute
 // TestMain sets gRPC's logger before any test uses gRPC. A daemon's command would otherwise set it while a client dials.
 func TestMain(m *testing.M) {
 	daemon.SetDefaultLog(slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	debug.SetGCPercent(300) // the clusters have small heaps, and make much garbage
 	m.Run()
+}
+
+// skipIfShort keeps a test that takes much CPU time out of "make test".
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes much CPU time")
+	}
 }
 
 func check(t *testing.T, err error) {
@@ -140,7 +150,11 @@ func inBubble(t *testing.T, size int, test func(*testing.T, *testCluster)) {
 	synctest.Test(t, func(t *testing.T) { test(t, (&testCluster{bubble: true}).start(t, size)) })
 }
 
+// start starts the members, and makes m0 the leader. With -short, it skips a test that needs more than two members.
 func (c *testCluster) start(t *testing.T, size int) *testCluster {
+	if size > 2 {
+		skipIfShort(t)
+	}
 	c.fabric, c.members = inproc.NewFabric(), make([]*member, size)
 	c.calls.next = c.fabric
 	var starts []func()
@@ -269,6 +283,7 @@ func (c *testCluster) gateway(t *testing.T, change func(*gatewayd.Config)) *gate
 func (c *testCluster) startGateway(t *testing.T, change func(*gatewayd.Config)) *gateway {
 	g, config := &gateway{calls: interceptor{next: &c.calls, delay: c.linkDelay, delayed: c.delayed}}, gatewayd.DefaultConfig()
 	config.Name, config.ClientListen, config.Consensus = "gateway-1", []string{"127.0.0.1:0"}, []string{address(0)}
+	config.BcryptCost = 4 // the lowest
 	g.metrics = prometheus.NewRegistry()
 	deps := gatewayd.Deps{Dialer: &g.calls, Metrics: g.metrics}
 	if c.bus != nil {

@@ -54,6 +54,7 @@ type fleet struct {
 
 // inFleet runs a test in simulated time, with real clientv3 clients.
 func inFleet(t *testing.T, members int, test func(*testing.T, *fleet)) {
+	skipIfShort(t)
 	outside := neverDone
 	defer func() { neverDone = outside }()
 	inBubble(t, members, func(t *testing.T, c *testCluster) {
@@ -62,7 +63,7 @@ func inFleet(t *testing.T, members int, test func(*testing.T, *fleet)) {
 		f := &fleet{testCluster: c, t: t, ctx: ctx}
 		defer f.running.Wait()
 		defer cancel()
-		f.admin = f.connect(c.gateway(t, func(c *gatewayd.Config) { c.BcryptCost = 4 }).dial, "root")
+		f.admin = f.connect(c.gateway(t, nil).dial, "root")
 		test(t, f)
 	})
 }

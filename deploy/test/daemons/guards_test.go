@@ -113,6 +113,9 @@ func TestEachGuardAtEachEndpoint(t *testing.T) {
 	})
 	certs := newCertificates(t)
 	for _, g := range guards {
+		if testing.Short() && g.flag != "client-cert-auth" {
+			continue
+		}
 		t.Run(g.flag+"/member", func(t *testing.T) {
 			t.Parallel()
 			member := startMember(t, certs, g.strict+" --allow-unauthenticated-peers")
@@ -158,6 +161,7 @@ func (g guard) compare(strict, lax *endpoint) {
 }
 
 func TestOutdatedRevocationListIsReportedUntilItIsReplaced(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	certs := newCertificates(t)
 	member := startMember(t, certs, mutualTLS+"--client-crl-file=$certs/empty.crl")

@@ -28,6 +28,7 @@ func (g *gateway) cutOff(t *testing.T) {
 }
 
 func TestRetriesOfClientv3OutlastAnOutage(t *testing.T) {
+	skipIfShort(t)
 	for timeout, outage := range map[time.Duration]time.Duration{
 		0:                90 * time.Second,
 		5 * time.Second:  3 * time.Second,

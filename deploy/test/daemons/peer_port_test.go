@@ -18,6 +18,7 @@ import (
 const openPeerPort = "requires no certificate on its peer port"
 
 func TestStatusWarnsOfEachOpenPeerPort(t *testing.T) {
+	skipIfShort(t)
 	const (
 		https = "--listen-peer-urls=https://$public "
 		pair  = "--peer-cert-file=$certs/server.crt --peer-key-file=$certs/server.key "

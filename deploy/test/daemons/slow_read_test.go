@@ -18,6 +18,7 @@ import (
 )
 
 func TestReadTimesOutOnlyIfNoStoreResponds(t *testing.T) {
+	skipIfShort(t)
 	const requestTimeout = 5 * time.Second
 	const stall = 22 * time.Second // simulated
 	for name, read := range readsOfKeys(false) {
@@ -130,6 +131,7 @@ func TestSlowReadAtACutOffMemberIsServed(t *testing.T) {
 
 // A busy machine can delay a store's heartbeats at any moment of a slow read.
 func TestSlowReadOutlastsALapseOfHeartbeats(t *testing.T) {
+	skipIfShort(t)
 	const requestTimeout = 4 * time.Second
 	const slow = 3 * requestTimeout // simulated
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {

@@ -33,7 +33,7 @@ func (c *testCluster) remoteGateway(t *testing.T, limit time.Duration) *gateway 
 	c.linkDelay = remoteDelay
 	defer func() { c.linkDelay = 0 }()
 	return c.gateway(t, func(c *gatewayd.Config) {
-		c.Name, c.StalenessMax, c.ConnectionAgeMax, c.BcryptCost = "remote", limit, connectionAge, 4
+		c.Name, c.StalenessMax, c.ConnectionAgeMax = "remote", limit, connectionAge
 	})
 }
 

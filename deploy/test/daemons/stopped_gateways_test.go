@@ -91,6 +91,7 @@ func TestAddressIsListedWithItsLatestScheme(t *testing.T) {
 }
 
 func TestStoppedGatewaysWithNewAddressesAreLimited(t *testing.T) {
+	skipIfShort(t)
 	inBubble(t, 1, func(t *testing.T, c *testCluster) {
 		const recordedMax = 32
 		client := c.advertising(t, "stays", "m0", "http://stays:2379").client(t)

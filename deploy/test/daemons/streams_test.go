@@ -20,6 +20,7 @@ import (
 // TestTenThousandWatchStreams: one client's streams are all served, in bounded memory,
 // which is released when they end.
 func TestTenThousandWatchStreams(t *testing.T) {
+	skipIfShort(t)
 	const (
 		connections, streamsEach = 10, 1000
 		// streamBytesMax limits the memory of one stream in the gateway and the client together.
@@ -51,6 +52,7 @@ func TestTenThousandWatchStreams(t *testing.T) {
 		if ctx.Err() != nil {
 			t.Fatalf("%d MiB are held when the streams have ended", rest>>20)
 		}
+		time.Sleep(200 * time.Millisecond) // each measurement collects the whole heap
 	}
 }
 

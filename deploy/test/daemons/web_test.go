@@ -55,6 +55,7 @@ func TestWebsocketWatch(t *testing.T) {
 }
 
 func TestJSONClientsHaveTheirOwnLimitOfWatchers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	// The watchers of one connection may take 16 MiB, and each of these takes 1 MiB.
 	const clients = 18
@@ -82,6 +83,7 @@ func post(t *testing.T, url string, body io.Reader) (int, string) {
 
 // TestLargeJSONGetsTheErrorOfGRPC uses a client that sends the whole request before it reads the response.
 func TestLargeJSONGetsTheErrorOfGRPC(t *testing.T) {
+	skipIfShort(t)
 	g := startCluster(t, 1).gateway(t, func(c *gatewayd.Config) { c.RequestBytesMax = 1 << 10 })
 	url := "http://" + g.Addrs()[0] + "/v3/kv/put"
 	put := &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, 16<<20)}
