@@ -99,6 +99,9 @@ func TestDataOutlastsCloseAndRefusedStarts(t *testing.T) {
 
 // A member without a log joins as a learner, like a founder that misses the first election.
 func TestStartWaitsForAllVotes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts three members twice")
+	}
 	t.Parallel()
 	config := embedded.Config{Members: 3, DataDir: t.TempDir()}
 	c, err := embedded.Start(t.Context(), config)

@@ -120,6 +120,9 @@ func (p *polledMember) counters() map[string]float64 {
 }
 
 func TestPollsDoOnlyTheWorkThatTheyNeed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("sends 1,200 requests")
+	}
 	const polls = 200 // enough to outweigh the daemons' own polls
 	p := startPolledMember(t)
 	p.request("/v3/lease/grant", `{"ID":7,"TTL":600}`)

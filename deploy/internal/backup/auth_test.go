@@ -27,6 +27,9 @@ func (f *fixture) wantAuth(target *memoryTarget, point Point, want string) {
 // The users change every few seconds, also during slow downloads and while no writer runs. Every state of the target is
 // one that the loss of the cluster could leave.
 func TestUsersAreNeverOlderThanTheKeys(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restores every state of a long backup")
+	}
 	for _, exportsAuth := range []bool{true, false} {
 		simulate(t, func(f *fixture) {
 			var states []map[string][]byte

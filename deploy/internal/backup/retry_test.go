@@ -52,6 +52,9 @@ func TestFullTargetIsPruned(t *testing.T) {
 }
 
 func TestLastingFailureRepeatsFewCostlySteps(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates ten minutes for each fault")
+	}
 	const outage, stepsMax = 10 * time.Minute, 10
 	faults := []string{"full temporary directory", "every chain ends", "list ", "list .base", "list /changes/", "delete "}
 	for _, suffix := range []string{"", ".base", ".changes", manifestName} {

@@ -56,6 +56,9 @@ func TestPruningDeletesOnlyChainsThatAreContinued(t *testing.T) {
 		"migrated":                    {true, steps{migrate}, pruned, pruned},
 		"restored from this backup":   {false, steps{recordBump, overtake}, pruned, pruned},
 	} {
+		if testing.Short() && name != "compacted" {
+			continue
+		}
 		for source, want := range map[string]string{"quartet": c.quartet, "etcd": c.etcd} {
 			t.Run(name+","+source, func(t *testing.T) {
 				simulate(t, func(f *fixture) {

@@ -171,6 +171,9 @@ func TestMoveOfEtcdFilesSurvivesAKillAtEveryStep(t *testing.T) {
 }
 
 func TestLaterEtcdFilesOverwriteNoEarlierOnes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats a start many times")
+	}
 	for step, killed := 0, true; killed; step++ {
 		c, first := importedMember(t, "plain")
 		killed = moveOn(t, c, &dyingDisk{FS: c.FS, stepsLeft: step}) != nil

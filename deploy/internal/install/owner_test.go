@@ -27,6 +27,9 @@ func startedMember(t *testing.T, script string) (root string, c Config) {
 }
 
 func TestOnlyTheOwnerOpensALog(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a shell for each case")
+	}
 	const (
 		opens    = ""
 		foreign  = "belongs to"

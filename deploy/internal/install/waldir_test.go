@@ -57,6 +57,9 @@ func countFiles(t *testing.T, root, content string) (n int) {
 }
 
 func TestPlaceLogSurvivesAKillAtEveryStep(t *testing.T) {
+	if testing.Short() {
+		t.Skip("repeats a start many times")
+	}
 	type files = map[string]string
 	for name, test := range map[string]struct {
 		files  files

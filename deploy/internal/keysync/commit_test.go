@@ -99,6 +99,9 @@ func TestImportOutlivesItsWitness(t *testing.T) {
 }
 
 func TestImportOfAKeyThatKeepsChanging(t *testing.T) {
+	if testing.Short() {
+		t.Skip("provokes 200 conflicts")
+	}
 	f := newFixture(t)
 	entries := []keyfile.Entry{{Key: "/hot", Value: "imported"}}
 	conflicts := 2*conflictsMax - 1

@@ -47,6 +47,9 @@ func TestUnified(t *testing.T) {
 
 // A search for the shortest diff would take quadratic time for these values, and exceed the test's timeout.
 func TestUnifiedOfTheLargestValues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("has values of megabytes")
+	}
 	var lines []string
 	for i := range diffValueBytesMax / 7 {
 		lines = append(lines, fmt.Sprintf("%06d\n", i))
@@ -110,6 +113,9 @@ func TestDiffReadsOneRevision(t *testing.T) {
 }
 
 func TestDiffOfValuesThatExceedOneResponse(t *testing.T) {
+	if testing.Short() {
+		t.Skip("has values of megabytes")
+	}
 	f := newFixture(t)
 	f.expect(numbered(9, 1<<20), "", Counts{Create: 9}, 9)
 	got, err := Diff(t.Context(), f.client, numbered(9, 1), nil, io.Discard, io.Discard)

@@ -221,6 +221,9 @@ func TestFailedImportIsFinishedByTheNext(t *testing.T) {
 }
 
 func TestImportOfLargeValues(t *testing.T) {
+	if testing.Short() {
+		t.Skip("has values of megabytes")
+	}
 	f := newFixture(t)
 	entries := numbered(9, 1<<20)
 	_, err := f.load(append(slices.Clone(entries), keyfile.Entry{Key: "/z", Value: strings.Repeat("v", 1600<<10)}), "")

@@ -67,6 +67,9 @@ func refuse(status int, code string) objectstest.Hook {
 }
 
 func TestUploadFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("uploads several parts for each fault")
+	}
 	const partBytes, always = 256 << 10, 1000
 	silent := func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		time.Sleep(9 * time.Minute)

@@ -9,6 +9,9 @@ import (
 )
 
 func TestOnlyADisabledPackageRunsAgain(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the test links four programs")
+	}
 	Disable()
 	// A flag such as -count=1 would turn the cache off for both cases.
 	t.Setenv("GOFLAGS", strings.ReplaceAll(os.Getenv("GOFLAGS"), "-count=1", ""))
