@@ -76,6 +76,8 @@ func startServer(t *testing.T, binaries *harness.Binaries, tg target, row row, s
 		if name != tg.process {
 			// A leader's budget limits what it sends ahead to a follower, so the members have equal budgets.
 			args = append(args, "--memory-budget=192MiB")
+			// Once auth is enabled, a lone member would close its peer port to the gateway.
+			args = append(args, "--allow-unauthenticated-peers")
 			check(t, s.Add(name, append(args, listenFlag+otherURL)...))
 		} else {
 			args = append(append(args, listenFlag+url, "--console-listen="+s.console, "--console-writes"), tlsFlags...)
