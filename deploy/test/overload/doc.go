@@ -15,8 +15,8 @@
 //
 // TestSaturatedGateway limits the CPU instead, and checks the advice to add a gateway.
 //
-// A subtest is named LOAD/TARGET/SHAPE. Without the group long, each load runs on only one target and in one shape.
+// A subtest is named LOAD/TARGET/SHAPE. Without the group large, each load runs on only one target and in one shape.
 // The test needs the permission to create a cgroup. QUARTET_BINARY names a program to use instead of building one.
 //
-//	QUARTET_TESTS=overload,long go test ./deploy/test/overload -v -timeout 0 -run 'TestOverload/put-1MB/member/grpc'
+//	QUARTET_TESTS=overload,large go test ./deploy/test/overload -v -timeout 0 -run 'TestOverload/put-1MB/member/grpc'
 package overload

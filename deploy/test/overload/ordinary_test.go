@@ -26,29 +26,30 @@ var ordinaryShapes = []shape{{name: "direct", many: true}, {name: "proxy", proxy
 // the number of clients of a member: those that connect directly, and those behind the proxy.
 func ordinaryTable() []ordinaryRow {
 	return []ordinaryRow{
-		{"agents", 1700, 600, agents},
-		{"watch-streams", 2400, 1400, func(n int) load { return watchersOfOnePut(n, 100, 0) }},
-		{"paused-watchers", 1000, 500, func(n int) load { return watchersOfOnePut(n, 500e3, pauseTime) }},
-		{"paused-range-streams", 12, 14, pausedRangeStreams},
-		{"watchers", 100, 100, func(n int) load { return idleWatchers(n, 900) }},
-		{"locks", 700, 600, func(n int) load { return contenders(n, lockRequest) }},
-		{"small-puts", 1400, 1400, func(n int) load { return repeated(n, 10, 0, smallPut) }},
-		{"updates", 500, 500, func(n int) load {
+		{"agents", "member/direct", 1700, 600, agents},
+		{"watch-streams", "member/proxy", 2400, 1400, func(n int) load { return watchersOfOnePut(n, 100, 0) }},
+		{"paused-watchers", "gateway/direct", 1000, 500, func(n int) load { return watchersOfOnePut(n, 500e3, pauseTime) }},
+		{"paused-range-streams", "gateway/proxy", 12, 14, pausedRangeStreams},
+		{"watchers", "full-member/direct", 100, 100, func(n int) load { return idleWatchers(n, 900) }},
+		{"locks", "full-member/proxy", 700, 600, func(n int) load { return contenders(n, lockRequest) }},
+		{"small-puts", "full-gateway/direct", 1400, 1400, func(n int) load { return repeated(n, 10, 0, smallPut) }},
+		{"updates", "full-gateway/proxy", 500, 500, func(n int) load {
 			return repeated(n, 10, 0, put.with(&pb.PutRequest{Key: []byte("object"), Value: value(8e3), PrevKv: true}))
 		}},
-		{"uploads", 20, 20, func(n int) load { return repeated(n, 5, 0, putOf(1e6)) }},
-		{"lists", 20, 20, func(n int) load { return repeated(n, 5, 50, get.with(listAll)) }},
+		{"uploads", "member/direct", 20, 20, func(n int) load { return repeated(n, 5, 0, putOf(1e6)) }},
+		{"lists", "member/proxy", 20, 20, func(n int) load { return repeated(n, 5, 50, get.with(listAll)) }},
 	}
 }
 
 type ordinaryRow struct {
-	name            string
+	name, sample    string
 	direct, proxied int
 	load            func(clients int) load
 }
 
 func TestOrdinaryLoads(t *testing.T) {
 	tier.Overload.Require(t)
+	t.Parallel()
 	binaries := harness.NewBinaries(t.TempDir())
 	var cells []cell
 	for _, tg := range targets {
@@ -56,8 +57,8 @@ func TestOrdinaryLoads(t *testing.T) {
 			cells = append(cells, cell{tg, sh})
 		}
 	}
-	for i, o := range ordinaryTable() {
-		runCells(t, o.name, i, cells, func(t *testing.T, c cell) {
+	for _, o := range ordinaryTable() {
+		runCells(t, o.name, o.sample, cells, func(t *testing.T, c cell) {
 			clients := o.direct
 			if c.shape.proxy {
 				clients = o.proxied
@@ -69,6 +70,7 @@ func TestOrdinaryLoads(t *testing.T) {
 		})
 	}
 	t.Run("agents/up-split/direct", func(t *testing.T) {
+		t.Parallel()
 		newRun(t, binaries, row{loads: []load{agents(1700)}, ordinary: true}, splitTarget, ordinaryShapes[0]).execute()
 	})
 }

@@ -59,20 +59,29 @@ type cell struct {
 	shape  shape
 }
 
-// runCells runs a row in all of its cells if the group Long is selected, and otherwise in one. The row's index selects
-// that cell, so the rows together cover each target and each shape.
-func runCells(t *testing.T, name string, index int, cells []cell, test func(*testing.T, cell)) {
-	for i, c := range cells {
-		if i == index%len(cells) || tier.Long.Selected() {
-			t.Run(name+"/"+c.target.name+"/"+c.shape.name, func(t *testing.T) { test(t, c) })
+func (c cell) name() string { return c.target.name + "/" + c.shape.name }
+
+// runCells runs a row in the cell that sample names, or in all of its cells if the group Large is selected. The runs are
+// parallel, because they spend much of their time waiting.
+func runCells(t *testing.T, name, sample string, cells []cell, test func(*testing.T, cell)) {
+	if !slices.ContainsFunc(cells, func(c cell) bool { return c.name() == sample }) {
+		t.Fatalf("the row %s has no cell %s", name, sample)
+	}
+	for _, c := range cells {
+		if c.name() == sample || tier.Large.Selected() {
+			t.Run(name+"/"+c.name(), func(t *testing.T) {
+				t.Parallel()
+				test(t, c)
+			})
 		}
 	}
 }
 
 func TestOverload(t *testing.T) {
 	tier.Overload.Require(t)
+	t.Parallel()
 	binaries := harness.NewBinaries(t.TempDir())
-	for i, row := range table() {
+	for _, row := range table() {
 		var cells []cell
 		for _, tg := range targets {
 			for _, sh := range shapes {
@@ -81,7 +90,7 @@ func TestOverload(t *testing.T) {
 				}
 			}
 		}
-		runCells(t, row.name, i, cells, func(t *testing.T, c cell) { newRun(t, binaries, row, c.target, c.shape).execute() })
+		runCells(t, row.name, row.sample, cells, func(t *testing.T, c cell) { newRun(t, binaries, row, c.target, c.shape).execute() })
 	}
 }
 
@@ -349,7 +358,8 @@ func (r *run) count(outcome string) {
 	r.outcomes[outcome]++
 }
 
-// report logs the measurements, and fails the test for a dead server or for unexpected errors.
+// report logs the measurements, and fails the test for a dead server or for unexpected errors. After a failure, it
+// adds the servers' logs.
 func (r *run) report(duration time.Duration) {
 	var counts string
 	for _, name := range allowed {
@@ -369,5 +379,8 @@ func (r *run) report(duration time.Duration) {
 	texts := slices.SortedFunc(maps.Keys(r.outcomes), func(a, b string) int { return r.outcomes[b] - r.outcomes[a] })
 	for _, text := range texts[:min(len(texts), 4)] {
 		r.t.Errorf("%d times %s", r.outcomes[text], text)
+	}
+	if r.t.Failed() {
+		r.t.Log(r.LogTails(20))
 	}
 }

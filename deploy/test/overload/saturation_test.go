@@ -19,7 +19,7 @@ import (
 )
 
 // TestSaturatedGateway throttles a running gateway, loads it, and then adds another gateway. The test cannot make its
-// machine idle, so it expects the finding exactly if the gateway reports idle cores.
+// machine idle, so it expects the finding exactly if the gateway reports idle cores. Parallel loads would leave none.
 func TestSaturatedGateway(t *testing.T) {
 	tier.Overload.Require(t)
 	const quota = 0.02 // even a busy machine grants so little

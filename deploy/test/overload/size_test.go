@@ -32,22 +32,26 @@ var (
 // TestLargeLists has lists that the server must serve, without any refusal.
 func TestLargeLists(t *testing.T) {
 	tier.Overload.Require(t)
+	t.Parallel()
 	binaries := harness.NewBinaries(t.TempDir())
 	moreKeysThanTheKeyspaceHolds := func(r *run) {
 		r.fillInTxns("other", 20_000, 1)
 		largeValues(220)(r)
 	}
-	for i, l := range []struct {
-		name, only, env string
-		load            load
+	for _, l := range []struct {
+		name, sample, only, env string
+		load                    load
 	}{
-		{name: "names-of-large-values", env: "QUARTET_MEMBER_KEYSPACE_BYTES=1MiB", load: reads(6, moreKeysThanTheKeyspaceHolds, get.with(names))},
-		{name: "newest-of-a-million", load: reads(6, millionKeys, get.with(newest(10)))},
-		{name: "list-of-most-memory", only: "grpc-conns", load: reads(3, largeValues(65), get.with(listAll))},
-		{name: "json-list-of-most-memory", only: "json-conns", load: reads(3, largeValues(19), get.with(listAll))},
-		{name: "sort-of-much-memory", only: "grpc-conns", load: reads(3, largeValues(40), get.with(newest(0)))},
-		{name: "txn-of-much-memory", only: "grpc-conns", load: reads(3, largeValues(25), inTxn(listAll))},
-		{name: "lists-at-a-slow-server", only: "grpc-conns", load: slowly(reads(12, largeValues(28), get.with(listAll)))},
+		{
+			name: "names-of-large-values", sample: "member/grpc-conns", env: "QUARTET_MEMBER_KEYSPACE_BYTES=1MiB",
+			load: reads(6, moreKeysThanTheKeyspaceHolds, get.with(names)),
+		},
+		{name: "newest-of-a-million", sample: "member/json-conns", load: reads(6, millionKeys, get.with(newest(10)))},
+		{name: "list-of-most-memory", sample: "member/grpc-conns", only: "grpc-conns", load: reads(3, largeValues(65), get.with(listAll))},
+		{name: "json-list-of-most-memory", sample: "gateway/json-conns", only: "json-conns", load: reads(3, largeValues(19), get.with(listAll))},
+		{name: "sort-of-much-memory", sample: "member/grpc-conns", only: "grpc-conns", load: reads(3, largeValues(40), get.with(newest(0)))},
+		{name: "txn-of-much-memory", sample: "gateway/grpc-conns", only: "grpc-conns", load: reads(3, largeValues(25), inTxn(listAll))},
+		{name: "lists-at-a-slow-server", sample: "member/grpc-conns", only: "grpc-conns", load: slowly(reads(12, largeValues(28), get.with(listAll)))},
 	} {
 		var cells []cell
 		for _, tg := range targets {
@@ -57,7 +61,7 @@ func TestLargeLists(t *testing.T) {
 				}
 			}
 		}
-		runCells(t, l.name, i, cells, func(t *testing.T, c cell) {
+		runCells(t, l.name, l.sample, cells, func(t *testing.T, c cell) {
 			newRun(t, binaries, row{loads: []load{l.load}, env: l.env, ordinary: true}, c.target, c.shape).execute()
 		})
 	}
@@ -65,6 +69,7 @@ func TestLargeLists(t *testing.T) {
 
 func TestOversizedInitialKeys(t *testing.T) {
 	tier.Overload.Require(t)
+	t.Parallel()
 	dir := t.TempDir()
 	program, err := harness.NewBinaries(dir).Of(t.Context(), harness.Compact)
 	check(t, err)

@@ -18,7 +18,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// table returns the rows. The numbers are those for a member.
+// table returns the rows. The numbers are those for a member. Most samples use a gateway, which has the same guards and
+// needs fewer calls. Those that fill the memory of a store or a log use a member.
 func table() []row {
 	unreadRanges := unread(2000, 20, get.with(listAll))
 	largePuts := finite(1000, putOf(1e6))
@@ -31,67 +32,87 @@ func table() []row {
 	manyWatchers.frozen = true // on a busy machine, some of these clients read less than 16 KiB in 5 s
 	one := func(l load) []load { return []load{l} }
 	return []row{
-		{name: "stalled-history-small", loads: one(stalledInHistory(8000, 400, 101))},
-		{name: "stalled-history-large", loads: one(stalledInHistory(24, 256<<10, 101))},
-		{name: "stalled-history-burst", loads: one(stalledInHistory(24, 256<<10, 1))},
-		{name: "stalled-live", loads: one(stalledUnderWrites())},
-		{name: "stalled-large-revision", loads: one(stalledInLargeRevision())},
-		{name: "watch-streams", loads: one(idleWatchers(50_000, 1))},
-		{name: "watchers", loads: one(idleWatchers(40, 40_000))},
-		{name: "watchers-on-many-streams", loads: one(manyWatchers)},
-		{name: "unread-replies", loads: []load{unread(900, 0, watch.with(slices.Repeat([]proto.Message{create([]byte("idle"), 0)}, 5000)...))}},
-		{name: "unread-keep-alives", loads: []load{unread(900, 0, keepAlive.with(slices.Repeat([]proto.Message{&pb.LeaseKeepAliveRequest{ID: 1}}, 10_000)...))}},
-		{name: "keep-alive-streams", loads: one(keepAliveStreams())},
+		{name: "stalled-history-small", sample: "gateway/grpc-conns", loads: one(stalledInHistory(8000, 400, 101))},
+		{name: "stalled-history-large", sample: "member/grpc-streams", loads: one(stalledInHistory(24, 256<<10, 101))},
+		{name: "stalled-history-burst", sample: "gateway/grpc-proxy", loads: one(stalledInHistory(24, 256<<10, 1))},
+		{name: "stalled-live", sample: "gateway/grpc-conns", loads: one(stalledUnderWrites())},
+		{name: "stalled-large-revision", sample: "member/json-streams", loads: one(stalledInLargeRevision())},
+		{name: "watch-streams", sample: "member/json-sockets", loads: one(idleWatchers(50_000, 1))},
+		{name: "watchers", sample: "gateway/grpc-conns", loads: one(idleWatchers(40, 40_000))},
+		{name: "watchers-on-many-streams", sample: "gateway/grpc-streams", loads: one(manyWatchers)},
+		{name: "unread-replies", sample: "gateway/grpc-proxy", loads: []load{
+			unread(900, 0, watch.with(slices.Repeat([]proto.Message{create([]byte("idle"), 0)}, 5000)...)),
+		}},
+		{name: "unread-keep-alives", sample: "gateway/json-conns", loads: []load{
+			unread(900, 0, keepAlive.with(slices.Repeat([]proto.Message{&pb.LeaseKeepAliveRequest{ID: 1}}, 10_000)...)),
+		}},
+		{name: "keep-alive-streams", sample: "gateway/grpc-streams", loads: one(keepAliveStreams())},
 
-		{name: "put-1MB", loads: one(largePuts)},
-		{name: "put-100KB", loads: one(finite(10_000, putOf(100e3)))},
-		{name: "put-8KB", loads: one(finite(50_000, putOf(8e3)))},
-		{name: "put-gzip", loads: one(finite(1000, gzipPuts)), only: "grpc"},
-		{name: "txn", loads: one(finite(10_000, txnOfSmallPuts()))},
+		{name: "put-1MB", sample: "gateway/json-sockets", loads: one(largePuts)},
+		{name: "put-100KB", sample: "full-member/grpc-conns", loads: one(finite(10_000, putOf(100e3)))},
+		{name: "put-8KB", sample: "full-member/json-conns", loads: one(finite(50_000, putOf(8e3)))},
+		{name: "put-gzip", sample: "gateway/grpc-conns", loads: one(finite(1000, gzipPuts)), only: "grpc"},
+		{name: "txn", sample: "full-gateway/json-conns", loads: one(finite(10_000, txnOfSmallPuts()))},
 
-		{name: "outage-puts", outage: true, loads: one(smallPuts)},
-		{name: "outage-gets", outage: true, loads: one(finite(60_000, smallGet))},
-		{name: "outage-uploads", outage: true, loads: one(largePuts)},
-		{name: "outage-leases", outage: true, loads: []load{
+		{name: "outage-puts", sample: "member/grpc-conns", outage: true, loads: one(smallPuts)},
+		{name: "outage-gets", sample: "gateway/grpc-streams", outage: true, loads: one(finite(60_000, smallGet))},
+		{name: "outage-uploads", sample: "member/grpc-proxy", outage: true, loads: one(largePuts)},
+		{name: "outage-leases", sample: "member/json-conns", outage: true, loads: []load{
 			finite(60_000, leaseGrant.with(&pb.LeaseGrantRequest{TTL: 600})),
 			finite(60_000, timeToLive.with(&pb.LeaseTimeToLiveRequest{ID: 1, Keys: true})),
 			finite(60_000, keepAlive.with(&pb.LeaseKeepAliveRequest{ID: 1})),
 			finite(60_000, memberList.with(&pb.MemberListRequest{Linearizable: true})),
 		}},
 
-		{name: "locks", loads: one(contenders(30_000, lockRequest))},
-		{name: "campaigns", loads: one(contenders(30_000, campaignRequest))},
-		{name: "observers", loads: one(observers())},
-		{name: "logins", loads: one(logins())},
+		{name: "locks", sample: "gateway/json-streams", loads: one(contenders(30_000, lockRequest))},
+		{name: "campaigns", sample: "gateway/json-sockets", loads: one(contenders(30_000, campaignRequest))},
+		{name: "observers", sample: "gateway/grpc-conns", loads: one(observers())},
+		{name: "logins", sample: "gateway/grpc-streams", loads: one(logins())},
 
-		{name: "unread-ranges", loads: one(unreadRanges)},
-		{name: "unread-prev-kv", loads: one(unreadPreviousValues())},
-		{name: "unread-range-streams", loads: one(unread(2000, 80, rangeStream.with(listAll))), only: "grpc"},
-		{name: "unread-snapshots", loads: one(unread(1000, 80, snapshot.with(&pb.SnapshotRequest{})))},
+		{name: "unread-ranges", sample: "gateway/grpc-proxy", loads: one(unreadRanges)},
+		{name: "unread-prev-kv", sample: "gateway/json-conns", loads: one(unreadPreviousValues())},
+		{name: "unread-range-streams", sample: "member/grpc-proxy", loads: one(unread(2000, 80, rangeStream.with(listAll))), only: "grpc"},
+		{name: "unread-snapshots", sample: "gateway/json-sockets", loads: one(unread(1000, 80, snapshot.with(&pb.SnapshotRequest{})))},
 
-		{name: "compactions", loads: one(physicalCompactions())},
-		{name: "hashes", loads: one(hashes())},
+		{name: "compactions", sample: "gateway/grpc-conns", loads: one(physicalCompactions())},
+		{name: "hashes", sample: "member/json-conns", loads: one(hashes())},
 
-		{name: "console-events", loads: one(consoleEvents()), only: "json-conns"},
-		{name: "console-values", loads: one(consoleValues(http.MethodGet, "value?key=upload")), only: "json-conns"},
-		{name: "console-conflicts", loads: one(consoleValues(http.MethodDelete, "key?key=upload&revision=1")), only: "json-conns"},
-		{name: "console-puts", loads: one(consolePuts()), only: "json-conns"},
+		{name: "console-events", sample: "gateway/json-conns", loads: one(consoleEvents()), only: "json-conns"},
+		{name: "console-values", sample: "full-gateway/json-conns", only: "json-conns", loads: []load{
+			consoleValues(http.MethodGet, "value?key=upload"),
+		}},
+		{name: "console-conflicts", sample: "member/json-conns", only: "json-conns", loads: []load{
+			consoleValues(http.MethodDelete, "key?key=upload&revision=1"),
+		}},
+		{name: "console-puts", sample: "gateway/json-conns", loads: one(consolePuts()), only: "json-conns"},
 
 		// Each load of a row has an equal share of its calls.
-		{name: "mixed", loads: []load{stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(30_000, lockRequest)}},
-		{name: "watchers-at-a-full-server", only: "grpc-streams", loads: []load{
+		{name: "mixed", sample: "member/grpc-proxy", loads: []load{
+			stalledInHistory(24, 256<<10, 41), largePuts, unreadRanges, idleWatchers(50_000, 1), contenders(30_000, lockRequest),
+		}},
+		{name: "watchers-at-a-full-server", sample: "gateway/grpc-streams", only: "grpc-streams", loads: []load{
 			gradual(idleWatchers(20_000, 1), 0), gradual(stalledInHistory(24, 256<<10, 1), 20*time.Second),
 		}},
-		{name: "put-small-gzip", loads: one(finite(60_000, smallGzipPut)), only: "grpc"},
+		{name: "put-small-gzip", sample: "gateway/grpc-streams", loads: one(finite(60_000, smallGzipPut)), only: "grpc"},
 
-		{name: "list-beyond-the-container", loads: one(reads(3, largeValues(110), get.with(listAll))), oversized: true},
-		{name: "txn-beyond-the-container", loads: one(reads(3, largeValues(90), inTxn(listAll))), oversized: true},
-		{name: "sort-beyond-the-container", loads: one(reads(3, largeValues(110), get.with(namesByValue))), oversized: true},
-		{name: "list-of-a-million", loads: one(reads(3, millionKeys, get.with(listAll))), oversized: true, only: "json"},
-		{name: "sort-of-a-million", loads: one(reads(3, millionKeys, inTxn(newest(0)))), oversized: true},
-		{name: "delete-with-prev-kv", loads: one(reads(3, smallValues(700_000), deleteAll)), oversized: true, only: "json"},
-		{name: "write-with-a-large-response", loads: one(reads(3, func(r *run) { r.fillData(470) }, putAndList)), oversized: true},
-		{name: "gomemlimit", env: "GOMEMLIMIT=256MiB", only: "grpc-streams", loads: []load{
+		{name: "list-beyond-the-container", sample: "member/json-sockets", oversized: true, loads: []load{
+			reads(3, largeValues(110), get.with(listAll)),
+		}},
+		{name: "txn-beyond-the-container", sample: "gateway/grpc-conns", loads: one(reads(3, largeValues(90), inTxn(listAll))), oversized: true},
+		{name: "sort-beyond-the-container", sample: "gateway/grpc-streams", oversized: true, loads: []load{
+			reads(3, largeValues(110), get.with(namesByValue)),
+		}},
+		{name: "list-of-a-million", sample: "member/json-conns", oversized: true, only: "json", loads: []load{
+			reads(3, millionKeys, get.with(listAll)),
+		}},
+		{name: "sort-of-a-million", sample: "gateway/json-conns", loads: one(reads(3, millionKeys, inTxn(newest(0)))), oversized: true},
+		{name: "delete-with-prev-kv", sample: "member/json-sockets", oversized: true, only: "json", loads: []load{
+			reads(3, smallValues(700_000), deleteAll),
+		}},
+		{name: "write-with-a-large-response", sample: "gateway/json-sockets", oversized: true, loads: []load{
+			reads(3, func(r *run) { r.fillData(470) }, putAndList),
+		}},
+		{name: "gomemlimit", sample: "member/grpc-streams", env: "GOMEMLIMIT=256MiB", only: "grpc-streams", loads: []load{
 			gradual(idleWatchers(20_000, 1), 0), gradual(repeated(20, 20, 50, get.with(listAll)), 10*time.Second),
 		}},
 	}
@@ -99,6 +120,7 @@ func table() []row {
 
 type row struct {
 	name   string
+	sample string // the TARGET/SHAPE in which the row runs without the group large
 	loads  []load
 	outage bool   // two of three members are frozen while the loads arrive
 	only   string // a part of the names of the shapes that the row supports
