@@ -74,6 +74,7 @@ func TestAlarmRaisedByHand(t *testing.T) {
 // compacted. etcd needs a defragmentation and a disarm as well. Quartet's alarm would clear
 // itself, but stays long enough for the same procedure to work.
 func TestQuota(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	opts := harness.Options{Members: 1, Args: []string{"--quota-backend-bytes", "16777216"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
@@ -132,7 +133,8 @@ func TestQuota(t *testing.T) {
 // TestFullDisk: a disk that has less left than the reserve is one that is full, before
 // anything breaks. The alarm goes with the reason for it, though another process raised it.
 func TestFullDisk(t *testing.T) {
-	tier.Long.Require(t) // the alarm takes ten seconds to clear itself
+	tier.Release.Require(t) // the alarm takes ten seconds to clear itself
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -150,11 +152,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		untilPut := func(want error) {
 			t.Helper()
-			for err := errors.New("nothing was put yet"); !errors.Is(err, want); {
-				if _, err = tg.client.Put(ctx, "k", "v"); ctx.Err() != nil {
-					t.Fatalf("puts do not end in %v but in %v", want, err)
-				}
-			}
+			eventually(ctx, t, fmt.Sprint("a put returns ", want), func() bool { return errors.Is(second(tg.client.Put(ctx, "k", "v")), want) })
 		}
 		disk, err := vfs.Default.GetDiskUsage(tg.Dir())
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 )
 
 func TestUpWritesAnAuditLog(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "audit.log")
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--audit-log-file=" + path}}, func(t *testing.T, tg *target) {
 		key := "audited-in-" + string(tg.Kind())

@@ -724,6 +724,7 @@ func TestLocksAskForPermission(t *testing.T) {
 }
 
 func TestRestartWithAuthOn(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)

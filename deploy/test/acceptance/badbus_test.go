@@ -176,7 +176,7 @@ func (l *ledger) checkReads(endpoint string, serializable bool) {
 			return
 		case <-l.t.Context().Done(): // it has failed
 			return
-		default:
+		case <-time.After(busLateness / 3):
 		}
 		key := l.key(i % ledgerWriters)
 		l.mu.Lock()

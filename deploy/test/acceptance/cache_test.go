@@ -53,16 +53,15 @@ func TestPolledPrefixesAreCached(t *testing.T) {
 			"keys-only stream": {stream, &pb.RangeRequest{KeysOnly: true}},
 		} {
 			t.Log("polling until the cache serves the form", name)
-			put := func(i int) {
-				u.must(kv.Put(alice, &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%0*d", name, keyBytes, i), Value: make([]byte, valueBytes)}))
-			}
+			var puts []any
 			for i := range keys {
-				put(i)
+				puts = append(puts, &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%0*d", name, keyBytes, i), Value: make([]byte, valueBytes)})
 			}
+			u.must(kv.Txn(alice, txnOf(puts...)))
 			form.request.Key = []byte(name + "/")
 			form.request.RangeEnd = []byte(name + "0")
 			for before := -1.0; misses() != before; {
-				put(0)
+				u.must(kv.Txn(alice, txnOf(puts[0])))
 				form.read(form.request) // it may be ahead of the change feed
 				before = misses()
 				for range hitsInARow {

@@ -39,6 +39,7 @@ func (s *scene) hashKV(revision int64) string {
 }
 
 func TestHashKVSurvivesCompactionAtItsRevision(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
@@ -110,6 +111,7 @@ func TestCompactedWatchKeepsItsIDUntilItIsCanceled(t *testing.T) {
 }
 
 func TestCompactionAfterALargeDeleteCancelsNoUpToDateWatcher(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		const keys, valueBytes = 100, 100_000

@@ -73,6 +73,8 @@ func refusedUnchanged(t *testing.T, dir string, args []string) string {
 }
 
 func TestEtcdDataDirectoryIsRefusedWithACommandThatMovesIt(t *testing.T) {
+	dependsOnEngine(t)
+	t.Parallel()
 	quartet := quartetProgram(t)
 	for name, kind := range map[string]harness.Kind{"member": harness.Compact, "up": harness.Up, "consensusd": "", "stored": ""} {
 		t.Run(name, func(t *testing.T) {
@@ -113,6 +115,7 @@ func TestEtcdDataDirectoryIsRefusedWithACommandThatMovesIt(t *testing.T) {
 }
 
 func TestDirectoryOfUnknownContentIsRefused(t *testing.T) {
+	t.Parallel()
 	quartetProgram(t)
 	for _, c := range []struct{ server, entry string }{
 		{"member", "backup.db"}, {"member", "default/member/snap/db"}, {"member", "badger/segments/MANIFEST"}, {"member", "store/notes.txt"}, {"member", "m1/consensus/EPOCH"},
@@ -145,6 +148,7 @@ func TestUpRefusesADirectoryRestoredForOtherMembers(t *testing.T) {
 // A first start that was killed leaves some of these entries. Once a directory holds data, an
 // operator may keep anything beside it.
 func TestOwnDataDirectoryStarts(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	quartetProgram(t)
 	member := []string{
@@ -177,6 +181,7 @@ func TestOwnDataDirectoryStarts(t *testing.T) {
 }
 
 func TestWALDirHoldsTheLog(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	quartet, ctx := quartetProgram(t), patientContext(t)
 	root := t.TempDir()
@@ -221,6 +226,7 @@ func TestWALDirHoldsTheLog(t *testing.T) {
 }
 
 func TestRestoreIntoAMountPoint(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	createEntries(t, dir, "lost+found/")
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "a", "1"))

@@ -101,39 +101,50 @@ type deadDaemon struct {
 
 func TestNothingDependsOnOneDaemon(t *testing.T) {
 	tier.Slow.Require(t)
+	testWithoutDaemons(t, "consensusd-1", "stored-1")
+}
+
+func TestNothingDependsOnAnyOtherDaemon(t *testing.T) {
+	tier.Release.Require(t)
+	testWithoutDaemons(t, "leased-1", "consensusd-2", "stored-2", "nats", "gatewayd-3")
+}
+
+// testWithoutDaemons makes every call and runs every command while each of the daemons in turn is dead.
+func testWithoutDaemons(t *testing.T, daemons ...string) {
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 3, Env: one.Env}, func(t *testing.T, tg *target) {
 		newUsers(t, tg).enable()
-		for _, c := range []struct {
-			daemon string
+		cases := map[string]struct {
 			// blamed names the daemon in the output of the commands that check the cluster.
 			blamed   string
 			failures map[string]string
 		}{
-			{"consensusd-1", "m1.*consensusd", map[string]string{
+			"consensusd-1": {"m1.*consensusd", map[string]string{
 				"Hash": "consensusd of member m1", "HashKV": "consensusd of member m1", "MoveLeader": "not leader",
 			}},
-			{"stored-1", "m1.*stored", map[string]string{
+			"stored-1": {"m1.*stored", map[string]string{
 				"Hash": "stored of member m1", "HashKV": "stored of member m1", "Defragment": "stored of member m1",
 			}},
-			{"leased-1", "m1.*leased", map[string]string{}},
-			{"consensusd-2", "m2.*consensusd", map[string]string{"MoveLeader": "consensusd of member m2"}},
-			{"stored-2", "m2.*stored", map[string]string{}},
-			{"nats", "NATS", map[string]string{}},
-			{"gatewayd-3", tg.Endpoints()[2], map[string]string{}},
-		} {
-			passed := t.Run(c.daemon, func(t *testing.T) {
+			"leased-1":     {"m1.*leased", map[string]string{}},
+			"consensusd-2": {"m2.*consensusd", map[string]string{"MoveLeader": "consensusd of member m2"}},
+			"stored-2":     {"m2.*stored", map[string]string{}},
+			"nats":         {"NATS", map[string]string{}},
+			"gatewayd-3":   {tg.Endpoints()[2], map[string]string{}},
+		}
+		for _, daemon := range daemons {
+			c := cases[daemon]
+			passed := t.Run(daemon, func(t *testing.T) {
 				d := &deadDaemon{users: newUsers(t, tg), endpoints: tg.Endpoints()[0], failures: c.failures}
 				d.failures["MemberPromote"] = "in sync with leader" // the learner never starts
 				d.failures["doctor"] = c.blamed
 				d.failures["member ok-to-stop"] = c.blamed
-				d.kill(c.daemon)
+				d.kill(daemon)
 				d.callAll()
-				if c.daemon == "gatewayd-3" {
+				if daemon == "gatewayd-3" {
 					d.endpoints = tg.Endpoints()[2] + "," + d.endpoints
 				}
 				d.runAll()
-				d.must(nil, tg.Restart(c.daemon))
+				d.must(nil, tg.Restart(daemon))
 			})
 			if !passed {
 				return

@@ -59,6 +59,7 @@ func openIdleConnections(t *testing.T, addr, opening string) (closeAll func()) {
 }
 
 func TestIdleConnectionsLeaveDescriptorsForStorage(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	const keys = 20_000
 	opts := harness.Options{Members: 1, DescriptorLimit: lowDescriptorLimit}

@@ -6,16 +6,22 @@
 //	go test ./deploy/test/acceptance
 //	go test ./deploy/test/acceptance -targets=split,etcd37 -run TestWatch
 //
-// By default the suite runs on a compact cluster, and with QUARTET_TESTS=etcd also on both versions of etcd.
+// By default the suite runs on a compact cluster, and with -short also on a split one.
 // Package tier lists the groups of tests that are skipped by default. The flags are:
 //
 //	-targets    the kinds of cluster to test (or ACCEPTANCE_TARGETS)
 //	-engine     the storage engines of Quartet's members, separated by commas (or ACCEPTANCE_ENGINE)
 //	-endpoints  a running cluster, such as that of docker-compose.yml; only harmless tests run on it
 //
+// # What runs where
+//
+// A test that uses onEach runs on every target and every engine. A test that starts its own servers runs on the
+// targets that it names, and under -engine only if it calls dependsOnEngine. It names the target compact if no
+// target can change its result, so runs on different targets repeat nothing.
+//
 // # Writing tests
 //
-// Each target's cluster starts once and is shared. Every test therefore uses its own key prefix, and states
+// The tests that use onEach share each target's cluster. Every test therefore uses its own key prefix, and states
 // revisions relative to the revision at its start. The tests of one target run sequentially, because they
 // count revisions. A test that needs an empty store starts its own cluster.
 //

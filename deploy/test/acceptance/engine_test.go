@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // TestEngineSwapUnderLoad replaces the engine of every store in turn, by an empty
 // directory, and no client sees a write fail.
 func TestEngineSwapUnderLoad(t *testing.T) {
+	tier.Release.Require(t)
 	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)

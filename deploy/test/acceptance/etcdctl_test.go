@@ -12,6 +12,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
@@ -33,6 +34,13 @@ func TestEtcdctl(t *testing.T) {
 	})
 }
 
+func TestEtcdctlCheckPerf(t *testing.T) {
+	tier.Release.Require(t)
+	tier.Etcdctl.Require(t)
+	t.Parallel()
+	onFresh(t, one, func(t *testing.T, tg *target) { runScript(t, tg, "testdata/perf.txt") }, harness.Compact)
+}
+
 // scriptWithin limits one script. The load of perf.txt alone lasts a minute.
 const scriptWithin = 5 * time.Minute
 
@@ -40,12 +48,6 @@ func runScript(t *testing.T, tg *target, script string) {
 	testscript.Run(t, testscript.Params{
 		Files:    []string{script},
 		Deadline: time.Now().Add(scriptWithin),
-		Condition: func(cond string) (bool, error) {
-			if cond != "large" {
-				return false, fmt.Errorf("unknown condition %q", cond)
-			}
-			return tier.Large.Selected(), nil
-		},
 		Setup: func(env *testscript.Env) error {
 			env.Setenv("ETCDCTL_API", "3")
 			env.Setenv("ETCDCTL_ENDPOINTS", strings.Join(tg.Endpoints(), ","))

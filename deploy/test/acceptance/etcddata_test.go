@@ -40,10 +40,10 @@ type swap struct {
 	etcd, quartet string
 }
 
-// onEtcd runs a test on a new cluster of each etcd release.
+// onEtcd runs a test of the group Etcd in parallel, on a new cluster of each etcd release.
 func onEtcd(t *testing.T, opts harness.Options, test func(*testing.T, *swap)) {
-	tier.Etcd.Require(t)
 	requireTargets(t, harness.Compact)
+	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Etcd34, harness.Etcd37} {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
@@ -222,6 +222,7 @@ func (s *swap) refusal() string {
 }
 
 func TestEtcdDataOfAKilledMember(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Members: 1, Args: walAhead}, func(t *testing.T, s *swap) {
 		ctx := patientContext(t)
 		f := furnish(t, s.target)
@@ -263,6 +264,7 @@ func TestEtcdDataOfAKilledMember(t *testing.T) {
 
 // A WAL also holds the requests that etcd refused when it applied them.
 func TestEtcdDataKeepsRefusedWritesOut(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Members: 1, Args: walAhead}, func(t *testing.T, s *swap) {
 		for _, args := range []string{"user add root:a", "user add ann:b", "role add r", "role grant-permission r readwrite mine", "user grant-role ann r", "auth enable"} {
 			_, err := s.Etcdctl(t.Context(), strings.Fields(args)...)
@@ -285,6 +287,7 @@ func TestEtcdDataKeepsRefusedWritesOut(t *testing.T) {
 }
 
 func TestEtcdDataOfMembersThatAreNotEquallyFar(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Args: append([]string{"--snapshot-count=50", "--strict-reconfig-check=false"}, walAhead...)}, func(t *testing.T, s *swap) {
 		ctx := patientContext(t)
 		s.put("early", "1")
@@ -348,6 +351,7 @@ func TestEtcdDataOfMembersThatAreNotEquallyFar(t *testing.T) {
 }
 
 func TestEtcdDataOfTheOnlySurvivor(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
 		s.put("k", "v")
 		hashesAgree(t, s.target)
@@ -371,6 +375,7 @@ func TestEtcdDataOfTheOnlySurvivor(t *testing.T) {
 }
 
 func TestEtcdDataIsRefusedWhileEtcdRunsAndAfterItRanAgain(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Members: 1}, func(t *testing.T, s *swap) {
 		s.put("k", "etcd")
 		if out := s.refusal(); !strings.Contains(out, "etcd still runs") {
@@ -409,6 +414,7 @@ func TestEtcdDataIsRefusedWhileEtcdRunsAndAfterItRanAgain(t *testing.T) {
 }
 
 func TestEtcdDataReplacesThePlaceholder(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Members: 1}, func(t *testing.T, s *swap) {
 		s.put("k", "saved")
 		file := saveSnapshot(t, s.target)
@@ -428,6 +434,7 @@ func TestEtcdDataReplacesThePlaceholder(t *testing.T) {
 
 // Restore scripts often replace only the directory "member".
 func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
 		s.put("k", "saved")
 		hashesAgree(t, s.target)
@@ -480,6 +487,7 @@ func TestEtcdDataThatARestoreScriptPutsInPlace(t *testing.T) {
 
 // The restored cluster has the IDs of the one whose members still run.
 func TestEtcdDataRestoredOneMemberAtATime(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
 		s.put("k", "saved")
 		hashesAgree(t, s.target)
@@ -506,6 +514,7 @@ func TestEtcdDataRestoredOneMemberAtATime(t *testing.T) {
 }
 
 func TestEtcdDataOfACorruptMemberDoesNotBlockTheOthers(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
 		s.put("k", "v")
 		hashesAgree(t, s.target)
@@ -526,6 +535,7 @@ func TestEtcdDataOfACorruptMemberDoesNotBlockTheOthers(t *testing.T) {
 
 // etcd 3.4.23 permits this transaction and etcd 3.7 refuses it. The WAL does not say which release wrote it.
 func TestEtcdDataWithAWriteThatOnlySomeReleasesPermit(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Members: 1, Args: walAhead}, func(t *testing.T, s *swap) {
 		for _, args := range []string{"user add root:a", "user add ann:b", "role add r", "role grant-permission r write mine", "user grant-role ann r", "auth enable"} {
 			_, err := s.Etcdctl(t.Context(), strings.Fields(args)...)
@@ -553,6 +563,7 @@ func TestEtcdDataWithAWriteThatOnlySomeReleasesPermit(t *testing.T) {
 }
 
 func TestEtcdDataGoesBackBySnapshot(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{Members: 1}, func(t *testing.T, s *swap) {
 		s.kill("m1")
 		s.start(s.quartet, "m1")
@@ -567,6 +578,7 @@ func TestEtcdDataGoesBackBySnapshot(t *testing.T) {
 
 // The source serves clients while its store is still the only one with the data.
 func TestEtcdDataStaysUntilAQuorumHasIt(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
 		const transferMin = 6 * time.Second // for 8 MiB at 1 MiB/s, less the first burst
 		incompressible := make([]byte, 1<<20)

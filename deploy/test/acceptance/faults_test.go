@@ -54,6 +54,7 @@ func (tg *target) memberPieces(number int) []string {
 }
 
 func TestKillOfEveryProcess(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFaultTargets(t, func(t *testing.T, tg *target) {
 		l := openLedger(t, tg)
@@ -168,6 +169,7 @@ const (
 
 // TestStopAndStartOfEverything checks that a restart keeps the revision and the data. It logs the duration of the start.
 func TestStopAndStartOfEverything(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	n := restartKeysShort
 	if tier.Large.Selected() {

@@ -106,6 +106,7 @@ func TestLeasesLiveAsClientsRenewThem(t *testing.T) {
 // from them. A restore with a leap of the revision it outlives, but then not another.
 func TestGatewayEndsWhenHistoryGoesBack(t *testing.T) {
 	tier.Slow.Require(t)
+	t.Parallel()
 	requireTargets(t, harness.Compact)
 	t.Run("by the first restore", func(t *testing.T) { testGatewayEnds(t, "--bump-revision=0") })
 	t.Run("by the second", func(t *testing.T) { testGatewayEnds(t, "--bump-revision=1000", "--bump-revision=2000") })

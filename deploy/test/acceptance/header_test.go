@@ -2,10 +2,13 @@ package acceptance
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 )
 
 // headerOf returns the header of a response of clientv3, whose types have no getters.
@@ -121,39 +124,39 @@ func TestHeadersHaveTheCurrentRevisionUnderConcurrentWrites(t *testing.T) {
 		}
 		defer tg.client.Revoke(s.ctx, lease.ID)
 		defer s.writeUntilStopped()()
+		var checks errgroup.Group
 		for _, endpoint := range tg.Endpoints() {
 			client := s.clientAt(endpoint)
-			for name, call := range s.revisionCalls(client, lease.ID) {
-				for range rounds {
-					s.checkHeaderOf(client, name, call)
-				}
+			for range rounds {
+				checks.Go(func() error { return s.checkHeaders(client, lease.ID) })
 			}
 		}
+		noError(t, checks.Wait())
 	})
 }
 
-// checkHeaderOf makes a call between two puts of a client, and compares the three headers.
-func (s *scene) checkHeaderOf(client *clientv3.Client, name string, call headerOf) {
-	s.t.Helper()
-	put := func() *pb.ResponseHeader {
+// checkHeaders makes each of the revisionCalls between two puts of a client, and compares the three headers.
+func (s *scene) checkHeaders(client *clientv3.Client, lease clientv3.LeaseID) error {
+	put := func() (*pb.ResponseHeader, error) {
 		resp, err := client.Put(s.ctx, string(s.k("own")), "v")
+		return (*pb.PutResponse)(resp).GetHeader(), err
+	}
+	for name, call := range s.revisionCalls(client, lease) {
+		before, errBefore := put()
+		h, err := call()
+		after, errAfter := put()
+		err = errors.Join(errBefore, err, errAfter)
 		if err != nil {
-			s.t.Fatal(err)
+			return fmt.Errorf("%s: %w", name, err)
 		}
-		return resp.Header
+		sameMember := h.GetClusterId() == before.ClusterId && h.GetMemberId() == before.MemberId
+		termBetween := before.RaftTerm <= h.GetRaftTerm() && h.GetRaftTerm() <= after.RaftTerm
+		revisionBetween := before.Revision <= h.GetRevision() && h.GetRevision() < after.Revision
+		if !sameMember || !termBetween || !revisionBetween {
+			s.t.Errorf("%s has the header {%v}, between puts with {%v} and {%v}", name, h, before, after)
+		}
 	}
-	before := put()
-	h, err := call()
-	if err != nil {
-		s.t.Fatalf("%s: %v", name, err)
-	}
-	after := put()
-	sameMember := h.GetClusterId() == before.ClusterId && h.GetMemberId() == before.MemberId
-	termBetween := before.RaftTerm <= h.GetRaftTerm() && h.GetRaftTerm() <= after.RaftTerm
-	revisionBetween := before.Revision <= h.GetRevision() && h.GetRevision() < after.Revision
-	if !sameMember || !termBetween || !revisionBetween {
-		s.t.Errorf("%s has the header {%v}, between puts with {%v} and {%v}", name, h, before, after)
-	}
+	return nil
 }
 
 func TestReadShowsTheKeysAtTheRevisionOfItsHeader(t *testing.T) {

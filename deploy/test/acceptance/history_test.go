@@ -108,15 +108,12 @@ func TestGatewaysNameTheHistoryThatTheyHaveLeft(t *testing.T) {
 // wantHistoryNamed waits until the status has a text. The status must never advise a forced recovery.
 func wantHistoryNamed(t *testing.T, tg *target, endpoints, text string) {
 	t.Helper()
-	for ctx := testContext(t); ; {
-		out, err := tg.Quartet(ctx, "status", endpoints)
-		if ctx.Err() != nil || strings.Contains(out, "force-new-cluster") {
-			t.Fatalf("want %q in the status of %s: %v\n%s", text, endpoints, err, out)
+	awaitStatus(t, tg, endpoints, func(out string, _ error) bool {
+		if strings.Contains(out, "force-new-cluster") {
+			t.Fatalf("the status of %s advises a forced recovery:\n%s", endpoints, out)
 		}
-		if strings.Contains(unwrap(out), text) {
-			return
-		}
-	}
+		return strings.Contains(out, text)
+	})
 }
 
 // TestStoreDoesNotFollowASecondBootstrap lets two members lose all their data and bootstrap again,
@@ -220,7 +217,9 @@ func restartAll(t *testing.T, tg *target, names ...string) {
 func waitListed(t *testing.T, tg *target) {
 	t.Helper()
 	for _, endpoint := range tg.Endpoints() {
-		waitReleases(t, tg, endpoint, version.Release, len(tg.Members()))
+		awaitStatus(t, tg, endpoint, func(out string, err error) bool {
+			return err == nil && strings.Count(out, " "+version.Release+" ") == len(tg.Members())
+		})
 	}
 }
 
@@ -281,18 +280,4 @@ func running(tg *target, name string) bool {
 		}
 	}
 	return false
-}
-
-// waitReleases waits until the cluster says that so many members run a release.
-func waitReleases(t *testing.T, tg *target, endpoint, release string, members int) {
-	t.Helper()
-	for ctx := testContext(t); ; {
-		out, err := tg.Quartet(ctx, "status", "--endpoints", endpoint)
-		if err == nil && strings.Count(out, " "+release+" ") == members {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("%d members of release %s: %v\n%s", members, release, err, out)
-		}
-	}
 }

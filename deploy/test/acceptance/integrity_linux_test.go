@@ -66,6 +66,7 @@ func restartWithLittleMemory(ctx context.Context, t *testing.T, tg *target) {
 }
 
 func TestFailedMergeLosesNoKeys(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	const keys = 55_000
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
@@ -118,6 +119,7 @@ func overwritePage(t *testing.T, dir, suffix string) {
 }
 
 func TestCorruptPageFencesTheStore(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	const keys = 20_000
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--repairs-per-day=0"}}, func(t *testing.T, tg *target) {
@@ -145,6 +147,7 @@ func TestCorruptPageFencesTheStore(t *testing.T) {
 }
 
 func TestScrubFindsACorruptPageOfARunningMember(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--scrub-interval=50ms", "--repairs-per-day=0"}}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
@@ -157,6 +160,7 @@ func TestScrubFindsACorruptPageOfARunningMember(t *testing.T) {
 
 // TestCorruptIndexHeals also checks that quartet status reports the rebuild and the scrub.
 func TestCorruptIndexHeals(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	const keys = 5000
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
@@ -205,6 +209,7 @@ func TestCorruptIndexHeals(t *testing.T) {
 
 // TestDiskFilledByAnotherFile runs a member on a file system in a mount namespace of its own.
 func TestDiskFilledByAnotherFile(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	disk := t.TempDir()
 	mount := []string{"unshare", "--map-root-user", "--mount", "sh", "-c", `mount -t tmpfs -o size=512m tmpfs "$0" && exec "$@"`, disk}

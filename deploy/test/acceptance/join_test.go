@@ -57,11 +57,10 @@ func addWrong(t *testing.T, tg *target, w *writer, url, why string) {
 		t.Fatal(err)
 	}
 	w.more(t, 20)
-	for said := ""; !strings.Contains(unwrap(said), why); {
-		if said, err = tg.Quartet(ctx, "status", "--endpoints", tg.Endpoints()[0]); err != nil {
-			t.Fatalf("%q is not told: %v\n%s", why, err, said)
-		}
-	}
+	awaitStatus(t, tg, tg.Endpoints()[0], func(out string, err error) bool {
+		noError(t, err)
+		return strings.Contains(out, why)
+	})
 	if _, err := tg.client.MemberRemove(ctx, added.Member.ID); err != nil {
 		t.Fatal(err)
 	}

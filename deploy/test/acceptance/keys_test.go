@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
@@ -55,8 +56,8 @@ func readAllKeys(t *testing.T, tg *target) map[string]string {
 	return keys
 }
 
-// putRandomKeys writes keys and values of any bytes, of which a few values are large.
-func putRandomKeys(t *testing.T, tg *target, seed uint64) {
+// putRandomKeys writes keys and values of any bytes. The given number of values have about 1 MiB.
+func putRandomKeys(t *testing.T, tg *target, seed uint64, large int) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	pieces := append(strings.Split("ay0/ \n\n\t\r:#-|'\"\\{*!é\x00\x1b\u0085\u2028\ufeff", ""), "\xff", "null", strings.Repeat("k", 600))
 	text := func(least int) (s string) {
@@ -65,25 +66,26 @@ func putRandomKeys(t *testing.T, tg *target, seed uint64) {
 		}
 		return s
 	}
+	ctx := slowContext(t)
+	var puts errgroup.Group
 	for i := range 400 {
 		key, value := text(1), text(0)
-		if i%50 == 0 {
+		if i < large {
+			key += fmt.Sprint("large", i) // no other put overwrites it
 			value = strings.Repeat(value+"\n", (1<<20)/(len(value)+1))
 		}
-		_, err := tg.client.Put(slowContext(t), key, value)
-		if err != nil {
-			t.Fatal(err)
-		}
+		puts.Go(func() error { return second(tg.client.Put(ctx, key, value)) })
 	}
+	noError(t, puts.Wait())
 }
 
-// TestKeysRoundTrip copies random keys from each target to a Quartet with low limits, and back.
+// TestKeysRoundTrip copies random keys from Quartet or etcd to a Quartet with low limits, and back.
 func TestKeysRoundTrip(t *testing.T) {
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, source *target) {
 		other := startFresh(t, harness.Options{Kind: harness.Compact, Members: 1, Args: []string{"--max-txn-ops=20", "--max-request-bytes=1100000"}})
-		for seed := range uint64(2) {
-			putRandomKeys(t, source, seed)
+		for seed, large := range []int{0, 5} { // five exceed a page of the export
+			putRandomKeys(t, source, uint64(seed), large)
 			want, text := readAllKeys(t, source), quartetKeys(t, source, "", "export")
 			quartetKeys(t, other, text, "import", "-")
 			if !maps.Equal(readAllKeys(t, other), want) {
@@ -103,7 +105,7 @@ func TestKeysRoundTrip(t *testing.T) {
 				t.Errorf("seed %d: a second import prints %s", seed, got)
 			}
 		}
-	})
+	}, harness.Compact, harness.Etcd34, harness.Etcd37)
 }
 
 // TestKeysWithLeasesAndFewPermissions also has a dead endpoint.
@@ -141,7 +143,7 @@ func initialKeysFlag(t *testing.T) string {
 // TestInitialKeysPrecedeTheFirstClient has a client that is already waiting with a write when a wiped cluster starts.
 func TestInitialKeysPrecedeTheFirstClient(t *testing.T) {
 	t.Parallel()
-	onFresh(t, harness.Options{Args: []string{initialKeysFlag(t)}}, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Members: 2, Args: []string{initialKeysFlag(t)}}, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.must(tg.client.Txn(u.ctx).Then(clientv3.OpPut("a", "edited"), clientv3.OpDelete("b")).Commit())
 		u.must(nil, tg.Halt(u.ctx))

@@ -2,6 +2,7 @@ package acceptance
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -26,30 +27,29 @@ const (
 	updaters     = 32
 )
 
-// TestKubernetesShapedLoad does with objects what kube-apiserver does, and asks
-// that every target gives the same answers: their digest, with revisions
-// relative to the start, is compared between all of them.
+// shortDigest is the digest of etcd's responses for objectsShort objects.
+const shortDigest = "8f0df470d543388e4da95ac1b5b3af307d4e75c16bf0b3b4023f9f47e518d8aa"
+
+// TestKubernetesShapedLoad uses objects as kube-apiserver does. The responses of all targets must have the same digest,
+// in which revisions are relative to the start.
 func TestKubernetesShapedLoad(t *testing.T) {
-	if testing.Short() {
-		t.Skip("is a load test")
-	}
+	dependsOnEngine(t)
+	t.Parallel()
 	n := objectsShort
+	want := shortDigest
 	if tier.Large.Selected() {
 		n = objectsFull
+		want = "" // the first target decides
 	}
-	digests := map[harness.Kind]string{}
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		k := &kubernetes{t: t, cl: tg.client, ctx: t.Context(), objects: kubernetesObjects(n), digest: sha256.New()}
 		k.run()
-		digests[tg.Kind()] = hex.EncodeToString(k.digest.Sum(nil))
-	})
-	for kind, digest := range digests {
-		for other, otherDigest := range digests {
-			if digest != otherDigest {
-				t.Errorf("%s and %s gave different answers: digests %.12s and %.12s", kind, other, digest, otherDigest)
-			}
+		got := hex.EncodeToString(k.digest.Sum(nil))
+		want = cmp.Or(want, got)
+		if got != want {
+			t.Errorf("the responses have the digest %s, want %s", got, want)
 		}
-	}
+	})
 }
 
 type object struct {

@@ -65,6 +65,8 @@ func TestAnswersBeyondABatchOfReads(t *testing.T) {
 
 // TestAnswersAndEventsBeyondAMessage between daemons: they come, or are refused, and hold up nothing.
 func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
+	tier.Release.Require(t)
+	t.Parallel()
 	// On a busy machine a response of 130 MiB takes longer than the default request timeout.
 	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
@@ -102,8 +104,10 @@ func TestAnswersAndEventsBeyondAMessage(t *testing.T) {
 // TestSlowAnswersCome: a store that sorts for about a second is not left for the next, over and over.
 func TestSlowAnswersCome(t *testing.T) {
 	tier.Slow.Require(t)
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
+		s.ctx = patientContext(t)
 		s.fillKeys(40_000, 5, 0)
 		newest := slices.Repeat([]clientv3.Op{clientv3.OpGet(s.prefix, clientv3.WithLastRev()...)}, 40)
 		if got, err := tg.client.Do(s.ctx, newest[0]); err != nil || got.Get().Count != 40_000 || len(got.Get().Kvs) != 1 {
@@ -119,6 +123,8 @@ func TestSlowAnswersCome(t *testing.T) {
 
 // TestRevokeOfManyKeysIsWatched expects all deletions in one response, both live and from the history.
 func TestRevokeOfManyKeysIsWatched(t *testing.T) {
+	dependsOnEngine(t)
+	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		s, keys := newScene(t, tg), 30_000
 		if tier.Large.Selected() {
@@ -149,7 +155,8 @@ func TestRevokeOfManyKeysIsWatched(t *testing.T) {
 
 // TestLargestRequestIsWrittenAndWatched uses the highest --max-request-bytes that a gateway accepts.
 func TestLargestRequestIsWrittenAndWatched(t *testing.T) {
-	tier.Large.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	// On a busy machine, such a put takes longer than the default timeout.
 	opts := harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_REQUEST_TIMEOUT=5m"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
@@ -166,6 +173,7 @@ func TestLargestRequestIsWrittenAndWatched(t *testing.T) {
 }
 
 func TestUsersAndRolesHaveABound(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, one, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)

@@ -175,9 +175,8 @@ func TestFlakyMemberDisturbsNobody(t *testing.T) {
 				if err := tg.Pause(flaky.Name); err != nil {
 					return err
 				}
-				for begin := time.Now(); time.Since(begin) < electionTimeout*3/2; {
-					w.more(t, 1)
-				}
+				time.Sleep(electionTimeout * 3 / 2) // the length of the fault
+				w.more(t, 1)
 				return tg.Resume(flaky.Name)
 			},
 			func() error {

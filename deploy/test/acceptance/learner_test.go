@@ -41,11 +41,11 @@ const (
 
 // TestLearners has two learners (one on etcd) beside a voter, as many as are allowed: errors,
 // what a learner serves and what only with leave of its operator, and how it comes to vote.
-// An etcd, which may lose a change of members, is asked only by name.
+// An etcd, which may lose a change of members, runs this test only as the only target.
 func TestLearners(t *testing.T) {
 	t.Parallel()
 	kinds := []harness.Kind{harness.Compact, harness.Split}
-	if current.explicit {
+	if onlyTarget(harness.Etcd37) {
 		kinds = append(kinds, harness.Etcd37)
 	}
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {

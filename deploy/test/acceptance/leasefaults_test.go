@@ -116,6 +116,7 @@ func count(ctx context.Context, cl *clientv3.Client, held *atomic.Int64, elected
 			return err
 		}
 	}
+	time.Sleep(20 * time.Millisecond) // gives a second holder time to read the same value
 	resp, err := cl.Txn(ctx).If(holds).Then(clientv3.OpPut("locks/counter", strconv.Itoa(n+1))).Commit()
 	if err != nil {
 		return fmt.Errorf("write: %w", err)

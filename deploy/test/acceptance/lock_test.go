@@ -5,7 +5,6 @@ import (
 	"errors"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -15,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
-	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // waitKeys waits until the scene has n keys below name: contenders that wait.
@@ -139,10 +137,10 @@ func TestWhoGivesUpLeavesTheQueue(t *testing.T) {
 				t.Fatal(err)
 			}
 			// It gives up once it watches: a call that ends while the key is being put leaves it, in etcd too.
-			s.waitWatchers(0)
+			awaitWatchers(t, tg, 0)
 			waiting, giveUp := context.WithCancel(s.ctx)
 			go contend(waiting, s.grant(600))
-			s.waitWatchers(1)
+			awaitWatchers(t, tg, 1)
 			giveUp()
 			s.waitKeys("q/", 1)
 		}
@@ -159,7 +157,7 @@ func TestWaiterOfAGatewayThatStopsMayTryElsewhere(t *testing.T) {
 		}
 		lock(s.grant(600))
 		go lock(s.grant(600))
-		s.waitWatchers(1)
+		awaitWatchers(t, tg, 1)
 		if err := errors.Join(<-ended, tg.Terminate(s.ctx, "gatewayd-1")); err != nil {
 			t.Fatal(err)
 		}
@@ -170,14 +168,4 @@ func TestWaiterOfAGatewayThatStopsMayTryElsewhere(t *testing.T) {
 			t.Errorf("the queue is %v, %v", left, err)
 		}
 	}, harness.Split)
-}
-
-// waitWatchers waits until the first endpoint has so many.
-func (s *scene) waitWatchers(n float64) {
-	s.t.Helper()
-	for series(s.t, s.tg.Endpoints()[0], "etcd_debugging_mvcc_watcher_total") != n {
-		if clock.Sleep(s.ctx, 10*time.Millisecond) != nil {
-			s.t.Fatalf("never %v watchers", n)
-		}
-	}
 }

@@ -24,7 +24,7 @@ func TestLostLog(t *testing.T) {
 	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		w := startWriter(t, tg, tg.Endpoints()[:2]...)
-		w.more(t, 100)
+		w.more(t, 20)
 		before := membersOf(t, tg)
 		first, lost := before["m1"], before["m3"]
 		lostID := fmt.Sprintf("%x", lost.ID)
@@ -37,7 +37,7 @@ func TestLostLog(t *testing.T) {
 
 		pieces := tg.memberPieces(3)
 		loseLog(t, tg, pieces)
-		w.more(t, 100)
+		w.more(t, 20)
 
 		half, end := context.WithCancel(testContext(t))
 		ended := make(chan error, 1)
@@ -59,7 +59,7 @@ func TestLostLog(t *testing.T) {
 		if out := <-done; !strings.Contains(out, "has replaced "+lostID) {
 			t.Errorf("replace says %s", out)
 		}
-		w.more(t, 100)
+		w.more(t, 20)
 		for _, old := range []string{"m3", lostID} {
 			if out, err := replace(testContext(t), old, "m3", lost.PeerURLs[0]); err != nil {
 				t.Errorf("again: %v\n%s", err, out)

@@ -14,6 +14,7 @@ import (
 // TestLeaderThatLosesItsStore hands over, while its clients write on, and has its
 // store again once that is started with an empty disk.
 func TestLeaderThatLosesItsStore(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -61,13 +62,13 @@ func TestLeaderThatLosesItsStore(t *testing.T) {
 // from the only other one, as the log does not begin at its beginning any more.
 func TestMemberThatLostItsStoreVotes(t *testing.T) {
 	tier.Slow.Require(t)
+	dependsOnEngine(t)
 	t.Parallel()
 	opts := harness.Options{Members: 3, Args: []string{"--log-lag-bytes=0", "--snapshot-catchup-entries=50"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		w := startWriter(t, tg)
-		w.more(t, 400)
-		for begin := time.Now(); logBegin(t, tg) < 200; w.more(t, 10) {
+		for begin := time.Now(); logBegin(t, tg) < 200; w.more(t, 70) {
 			if time.Since(begin) > testWithin {
 				t.Fatal("the log was not truncated")
 			}

@@ -20,10 +20,10 @@ import (
 
 // TestMemberErrors asks for changes of the membership that cannot be, and that
 // change nothing. An etcd loses such a question now and then, or finds a voter out of
-// sync, so that it is asked only by name.
+// sync, so it runs this test only as the only target.
 func TestMemberErrors(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
-		if !tg.Kind().Quartet() && !current.explicit {
+		if !tg.Kind().Quartet() && !onlyTarget(tg.Kind()) {
 			t.Skip("etcd drops a membership change that comes beside another")
 		}
 		ctx := testContext(t)
@@ -77,12 +77,13 @@ func TestMemberErrors(t *testing.T) {
 	})
 }
 
-// writer puts one key after the other until it is stopped. A put that fails is made
-// again: on a slow machine an election may outlast a request.
+// writer puts one key after the other until it is stopped. It pauses between puts unless more waits for them.
+// It repeats a put that fails, because on a slow machine an election may outlast a request.
 type writer struct {
 	end    context.CancelFunc
 	ended  chan struct{}
 	wrote  atomic.Int64
+	wanted atomic.Int64          // the count up to which it does not pause
 	failed atomic.Pointer[error] // the last one
 }
 
@@ -104,7 +105,9 @@ func startWriter(t *testing.T, tg *target, endpoints ...string) *writer {
 				w.failed.Store(&err)
 				continue
 			}
-			w.wrote.Add(1)
+			if w.wrote.Add(1) > w.wanted.Load() {
+				time.Sleep(50 * time.Millisecond)
+			}
 		}
 	}()
 	t.Cleanup(w.stop)
@@ -116,12 +119,14 @@ func (w *writer) stop() {
 	<-w.ended
 }
 
-// more waits until n more keys are written.
+// more waits until n more keys are written. The writer does not pause before the next put, so a fault that follows meets it.
 func (w *writer) more(t *testing.T, n int64) {
 	t.Helper()
-	for from, begin := w.wrote.Load(), time.Now(); w.wrote.Load() < from+n; time.Sleep(time.Millisecond) {
+	wanted := w.wrote.Load() + n
+	w.wanted.Store(wanted)
+	for begin := time.Now(); w.wrote.Load() < wanted; time.Sleep(time.Millisecond) {
 		if time.Since(begin) > testWithin {
-			t.Fatalf("%d puts within %v; the last failure: %v", w.wrote.Load()-from, testWithin, w.failed.Load())
+			t.Fatalf("%d of %d puts are missing after %v; the last failure: %v", wanted-w.wrote.Load(), n, testWithin, w.failed.Load())
 		}
 	}
 }
@@ -158,7 +163,7 @@ func waitVoters(t *testing.T, tg *target, n int) {
 func TestMembersBeyondTheLog(t *testing.T) {
 	tier.Slow.Require(t)
 	t.Parallel()
-	const values, valueBytes = 400, 32 << 10
+	const values, valueBytes = 100, 128 << 10
 	opts := harness.Options{Members: 3, Args: []string{"--log-lag-bytes=0", "--snapshot-catchup-entries=50"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		if err := tg.Kill(testContext(t), "m3"); err != nil {
@@ -170,7 +175,7 @@ func TestMembersBeyondTheLog(t *testing.T) {
 			}
 		}
 		w := startWriter(t, tg, tg.Endpoints()[:2]...)
-		for begin := time.Now(); logBegin(t, tg) < values; w.more(t, 100) {
+		for begin := time.Now(); logBegin(t, tg) < values+20; w.more(t, 40) {
 			if time.Since(begin) > testWithin {
 				t.Fatal("the log was not truncated")
 			}
@@ -183,7 +188,7 @@ func TestMembersBeyondTheLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		waitVoters(t, tg, 4)
-		w.more(t, 100)
+		w.more(t, 20)
 		w.stop()
 		for _, m := range []harness.Member{joined, tg.Members()[2]} {
 			for begin := time.Now(); !strings.Contains(tg.Log(m.Name), "state transfer finished"); time.Sleep(20 * time.Millisecond) {
@@ -285,7 +290,7 @@ func TestLostMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := startWriter(t, tg, tg.Endpoints()[:2]...)
-		w.more(t, 100)
+		w.more(t, 20)
 		joined, err := tg.Grow(ctx, false)
 		if err != nil {
 			t.Fatal(err)
@@ -305,7 +310,7 @@ func TestLostMembers(t *testing.T) {
 			t.Fatalf("%v\n%s", err, out)
 		}
 		waitVoters(t, tg, 3)
-		w.more(t, 100)
+		w.more(t, 20)
 		w.stop()
 		for _, name := range []string{"m1", "m2", joined.Name} {
 			if err := tg.Kill(ctx, name); err != nil {

@@ -63,9 +63,11 @@ func (s *scene) wantDeletes(what string, events clientv3.WatchChan, keys, nameBy
 }
 
 // TestDeletesStayWithinTheMemoryBudget deletes more data than any process may hold, under a watcher that
-// asks for the previous values.
+// asks for the previous values. Each case runs in one mode, and with the group Large in both.
 func TestDeletesStayWithinTheMemoryBudget(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	dependsOnEngine(t)
+	t.Parallel()
 	requireTargets(t, harness.Compact, harness.Split)
 	deleteRange := func(s *scene, _ clientv3.LeaseID) error {
 		_, err := s.tg.client.Delete(s.ctx, s.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV())
@@ -88,13 +90,18 @@ func TestDeletesStayWithinTheMemoryBudget(t *testing.T) {
 		name                        string
 		keys, nameBytes, valueBytes int
 		remove                      func(*scene, clientv3.LeaseID) error
+		sample                      harness.Kind
 	}{
-		{"large values", 300, 3, 1 << 20, deleteRange},
-		{"large values of a lease", 300, 3, 1 << 20, revoke},
-		{"many keys", 300_000, 6, 100, deleteInTxn},
-		{"long keys", 2000, 50_000, 10, revoke},
+		{"large values", 300, 3, 1 << 20, deleteRange, harness.Split},
+		{"large values of a lease", 300, 3, 1 << 20, revoke, harness.Compact},
+		{"many keys", 300_000, 6, 100, deleteInTxn, harness.Compact},
+		{"long keys", 2000, 50_000, 10, revoke, harness.Split},
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			kinds := []harness.Kind{c.sample}
+			if tier.Large.Selected() {
+				kinds = []harness.Kind{harness.Compact, harness.Split}
+			}
 			onFresh(t, opts, func(t *testing.T, tg *target) {
 				s := newScene(t, tg)
 				s.ctx = patientContext(t)
@@ -114,7 +121,7 @@ func TestDeletesStayWithinTheMemoryBudget(t *testing.T) {
 						t.Errorf("keys are left, or the read failed: %v", err)
 					}
 				}
-			}, harness.Compact, harness.Split)
+			}, kinds...)
 		})
 	}
 }

@@ -75,6 +75,7 @@ var countsAfterWorkload = map[string]float64{
 var extensiveMetrics = []string{"--metrics", "extensive"}
 
 func TestMetricsCountAsInEtcd(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Args: extensiveMetrics}, func(t *testing.T, tg *target) {
 		endpoint := tg.Endpoints()[0]
@@ -103,6 +104,7 @@ func TestMetricsCountAsInEtcd(t *testing.T) {
 // then lost a follower.
 func TestMetricFamiliesMatchEtcd(t *testing.T) {
 	tier.Etcd.Require(t)
+	requireTargets(t, harness.Compact)
 	t.Parallel()
 	start := func(t *testing.T, kind harness.Kind) (leader string) {
 		tg, ctx := startFresh(t, harness.Options{Kind: kind, Members: 3, Args: extensiveMetrics}), testContext(t)
@@ -147,9 +149,7 @@ func TestMetricFamiliesMatchEtcd(t *testing.T) {
 
 // TestMetricsOfUpCoverEachMemberOnce uses fewer gateways than members.
 func TestMetricsOfUpCoverEachMemberOnce(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts its own servers")
-	}
+	requireTargets(t, harness.Compact)
 	t.Parallel()
 	tg := startFresh(t, harness.Options{Kind: harness.Up, Members: 3, Gateways: 2})
 	if _, err := tg.client.Put(testContext(t), "key", "value"); err != nil {

@@ -119,7 +119,7 @@ func (w *web) waitSeries(name string, want float64) {
 		if shown && got == want {
 			return
 		}
-		if clock.Sleep(w.ctx, 20*time.Millisecond) != nil {
+		if clock.Sleep(w.ctx, 100*time.Millisecond) != nil {
 			w.t.Fatalf("%s is %v (shown: %t), want %v", name, got, shown, want)
 		}
 	}
@@ -173,16 +173,8 @@ func TestSeriesOfPeers(t *testing.T) {
 		w.waitSeries(killed, 0)
 		w.waitSeries(other, 1)
 		for _, series := range betweenPeers {
-			for matches := regexp.MustCompile(`(?m)^` + series).MatchString; ; {
-				if matches(w.answer("/metrics")) {
-					break
-				}
-				select {
-				case <-time.After(20 * time.Millisecond):
-				case <-w.ctx.Done():
-					t.Fatalf("%s is missing", series)
-				}
-			}
+			shown := regexp.MustCompile(`(?m)^` + series)
+			eventually(w.ctx, t, series+" is shown", func() bool { return shown.MatchString(w.answer("/metrics")) })
 		}
 	}, harness.Compact, harness.Etcd37)
 }

@@ -17,6 +17,7 @@ func restoreValue(t *testing.T, dir, value string, flags ...string) {
 }
 
 func TestRestoredStoreBesideAnotherLogIsReplaced(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	for _, log := range []string{"began empty", "another restore"} {
 		t.Run(log, func(t *testing.T) {

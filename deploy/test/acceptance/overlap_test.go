@@ -96,7 +96,8 @@ func TestTxnChangesAKeySeveralTimes(t *testing.T) {
 }
 
 func TestNegativeRevisionInTxn(t *testing.T) {
-	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
+	t.Parallel()
+	onFresh(t, one, func(t *testing.T, tg *target) {
 		if tg.has(badRangeInTxnSplitsMembers) {
 			t.Skip(badRangeInTxnSplitsMembers.why)
 		}

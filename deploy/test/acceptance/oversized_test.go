@@ -44,7 +44,6 @@ func postOf(ctx context.Context, t *testing.T, url, body string) (int, string) {
 
 // smallBudgets returns the options of a cluster with little memory. It skips the test in a container, whose limit would decide.
 func smallBudgets(t *testing.T) harness.Options {
-	tier.Slow.Require(t)
 	if budget.Limit(0) != 0 {
 		t.Skip("this test needs a machine without a memory limit")
 	}
@@ -55,6 +54,8 @@ func smallBudgets(t *testing.T) harness.Options {
 }
 
 func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
+	tier.Release.Require(t)
+	t.Parallel()
 	onFresh(t, smallBudgets(t), func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		for i := range 180 {
@@ -111,6 +112,8 @@ func TestResponseBeyondTheBudgetIsRefused(t *testing.T) {
 
 // The response is small enough for gRPC, but not for the names of its fields in JSON.
 func TestJSONResponseToAWriteNeedsMemory(t *testing.T) {
+	tier.Release.Require(t)
+	t.Parallel()
 	onFresh(t, smallBudgets(t), func(t *testing.T, tg *target) {
 		const txns, perTxn = 1700, 128
 		ctx := patientContext(t)
@@ -140,6 +143,8 @@ func TestJSONResponseToAWriteNeedsMemory(t *testing.T) {
 // A store cannot refuse a write for lack of memory. It would fail at each start, and so would all other stores.
 func TestTransactionCopiesALimitedSizeOfValues(t *testing.T) {
 	tier.Slow.Require(t)
+	dependsOnEngine(t)
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		var copies []clientv3.Op

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -138,8 +139,12 @@ func TestRangeStreamAnswersLikeRange(t *testing.T) {
 	}
 	onEach(t, func(t *testing.T, tg *target) {
 		s := rangeScene(t, tg)
+		var puts []any
 		for i := range 300 {
-			s.must(s.put(fmt.Sprintf("many/%03d", i), fmt.Sprint(i)))
+			puts = append(puts, s.put(fmt.Sprintf("many/%03d", i), fmt.Sprint(i)))
+		}
+		for some := range slices.Chunk(puts, 10) {
+			s.must(txnOf(some...))
 		}
 		if tg.has(noRangeStream) {
 			if _, err := s.rangeStream(s.all()); err == nil {

@@ -20,6 +20,8 @@ import (
 // TestDeleteOfAnySizeReachesItsWatcherDespiteACompaction has a size on each side of every limit on the path of the events.
 func TestDeleteOfAnySizeReachesItsWatcherDespiteACompaction(t *testing.T) {
 	tier.Slow.Require(t)
+	dependsOnEngine(t)
+	t.Parallel()
 	const nameBytes = 4
 	const valueBytes = 16 << 10
 	opts := harness.Options{Members: 1, Env: []string{

@@ -9,6 +9,7 @@ import (
 )
 
 func TestFreshStoreBeginsAtRevisionOne(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

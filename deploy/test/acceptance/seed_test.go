@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // otherSeed is part of the message that a member logs when a peer began with different data.
@@ -42,9 +43,7 @@ func moveDataAside(t *testing.T, dataDir string) {
 }
 
 func TestMemberRestoredFromOtherDataIsRefused(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts its own servers")
-	}
+	requireTargets(t, harness.Compact)
 	t.Parallel()
 	right := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "right"))
 	wrong := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "wrong"))
@@ -72,6 +71,7 @@ func TestMemberRestoredFromOtherDataIsRefused(t *testing.T) {
 }
 
 func TestEtcdDataOfAnAbandonedImportIsRefused(t *testing.T) {
+	tier.Etcd.Require(t)
 	onEtcd(t, harness.Options{}, func(t *testing.T, s *swap) {
 		s.put("k", "abandoned")
 		hashesAgree(t, s.target)

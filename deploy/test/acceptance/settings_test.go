@@ -11,7 +11,8 @@ import (
 )
 
 func TestSeparateGatewayInheritsSettingsAndNamesDifferences(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	opts := harness.Options{
 		Members: 1, Args: []string{"--max-request-bytes=8000000", "--max-txn-ops=500"},
 		Env: []string{"QUARTET_GATEWAYD_MAX_TXN_OPS=128"}, // the default

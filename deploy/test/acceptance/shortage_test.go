@@ -64,6 +64,7 @@ func pageOf(t *testing.T, url string) []byte {
 
 func TestShortageOfMemoryIsReportedAndPasses(t *testing.T) {
 	tier.Slow.Require(t)
+	t.Parallel()
 	opts := harness.Options{Members: 1, Env: []string{"QUARTET_MEMBER_MEMORY_BUDGET=128MiB", "QUARTET_GATEWAYD_MEMORY_BUDGET=64MiB"}}
 	onFresh(t, opts, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
@@ -108,6 +109,7 @@ func TestShortageOfMemoryIsReportedAndPasses(t *testing.T) {
 // People set GOMEMLIMIT for etcd, where it refuses nobody.
 func TestGoMemoryLimitRefusesNobody(t *testing.T) {
 	tier.Slow.Require(t)
+	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Env: []string{"GOMEMLIMIT=64MiB"}}, func(t *testing.T, tg *target) {
 		err := openStreams(patientContext(t), tg, 3000)
 		if err != nil {

@@ -27,11 +27,11 @@ const furnishedTTL = 6000
 // TestSnapshotsMoveBetweenEtcdAndQuartet saves a cluster with etcdctl and makes a
 // new cluster of the file, with each side's tools.
 func TestSnapshotsMoveBetweenEtcdAndQuartet(t *testing.T) {
-	tier.Etcdctl.Require(t)
+	tier.Etcd.Require(t)
+	dependsOnEngine(t)
 	t.Parallel()
 	requireTargets(t, harness.Compact)
-	requireTargets(t, harness.Etcd34)
-	for _, from := range requireTargets(t, harness.Compact, harness.Etcd34, harness.Etcd37) {
+	for _, from := range []harness.Kind{harness.Compact, harness.Etcd34, harness.Etcd37} {
 		t.Run("from "+string(from), func(t *testing.T) {
 			tg := startFresh(t, harness.Options{Kind: from, Members: 1})
 			file := filepath.Join(t.TempDir(), "snapshot.db")
@@ -188,11 +188,11 @@ func contents(t *testing.T, tg *target, revision int64) (all string, at int64) {
 	return all, resp.Header.Revision
 }
 
-// toEtcd restores a snapshot for etcd 3.4. In the group Etcd, it also restores Quartet's snapshots for each later release.
+// toEtcd restores a snapshot for etcd 3.4. It also restores Quartet's snapshots for each later release.
 func (f *furnished) toEtcd(t *testing.T, from harness.Kind, file string) {
 	t.Helper()
 	kinds := []harness.Kind{harness.Etcd34}
-	if from.Quartet() && tier.Etcd.Selected() {
+	if from.Quartet() {
 		kinds = append(kinds, harness.Etcd35, harness.Etcd36, harness.Etcd37)
 	}
 	for _, kind := range kinds {

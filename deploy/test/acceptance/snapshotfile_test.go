@@ -127,6 +127,7 @@ func saveSnapshot(t *testing.T, tg *target) string {
 }
 
 func TestRestoreFindsTheRevisionThatEtcdFinds(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	scheduled := func(r int64) etcdRecord { return etcdRecord{"meta", []byte("scheduledCompactRev"), etcdRevision(r)} }
 	finished := func(r int64) etcdRecord { return etcdRecord{"meta", []byte("finishedCompactRev"), etcdRevision(r)} }
@@ -246,6 +247,7 @@ func TestNamesTooLongForASnapshotAreRefused(t *testing.T) {
 
 // Release 0.1.0 accepted names of any length, so existing clusters may have them.
 func TestExistingLongNamesSurviveSnapshots(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	names := []string{strings.Repeat("n", 40_000) + "1", strings.Repeat("n", 40_000) + "2"}
 	records := []etcdRecord{{"auth", []byte("authRevision"), binary.BigEndian.AppendUint64(nil, 7)},
@@ -258,8 +260,7 @@ func TestExistingLongNamesSurviveSnapshots(t *testing.T) {
 	first := startRestored(t, writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), records...), "--skip-hash-check")
 	file := saveSnapshot(t, first)
 	t.Run("etcd starts without them", func(t *testing.T) {
-		tier.Etcdctl.Require(t)
-		requireTargets(t, harness.Etcd34)
+		tier.Etcd.Require(t)
 		dir := t.TempDir()
 		run(t, "etcdctl", "snapshot", "restore", file, "--data-dir", filepath.Join(dir, "data", "m1"))
 		etcd := startFresh(t, harness.Options{Kind: harness.Etcd34, Members: 1, Dir: dir})

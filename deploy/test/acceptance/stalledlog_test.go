@@ -11,9 +11,7 @@ import (
 
 // The log output is a full pipe from the start, so no log record is ever written.
 func TestMemberServesWithAStalledLogOutput(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts its own servers")
-	}
+	requireTargets(t, harness.Compact)
 	t.Parallel()
 	pipe := filepath.Join(t.TempDir(), "log")
 	noError(t, syscall.Mkfifo(pipe, 0o600))

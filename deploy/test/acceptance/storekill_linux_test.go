@@ -16,22 +16,17 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
-func TestKillDuringStoreMaintenance(t *testing.T) {
-	t.Parallel()
-	killDuringMaintenance(t, 2, 2000)
-}
-
-func TestManyKillsDuringStoreMaintenance(t *testing.T) {
-	tier.Long.Require(t)
-	t.Parallel()
-	killDuringMaintenance(t, 30, 30_000)
-}
-
-// killDuringMaintenance kills a single member at a random point of the work that a compaction starts:
+// TestKillDuringStoreMaintenance kills a single member at a random point of the work that a compaction starts:
 // a checkpoint, the purge of the index, and the rewrite of the segments. Every second restart has lost
 // the index, and is killed again during the rebuild.
-func killDuringMaintenance(t *testing.T, rounds, keys int) {
-	t.Helper()
+func TestKillDuringStoreMaintenance(t *testing.T) {
+	t.Parallel()
+	rounds := 2
+	keys := 2000
+	if tier.Large.Selected() {
+		rounds = 30
+		keys = 30_000
+	}
 	requireTargets(t, harness.Compact)
 	for _, engine := range []string{"badger", "pebble"} {
 		t.Run(engine, func(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 )
 
 func TestCorruptStoreRepairsItself(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	dependsOnEngine(t)
 	t.Parallel()
 	const keys = 40_000
 	for _, kind := range requireTargets(t, harness.Compact, harness.Split) {
@@ -64,7 +65,7 @@ func TestAlarmOfARemovedMemberClears(t *testing.T) {
 }
 
 func TestStatusExplainsTheOnlyFencedStore(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--repairs-per-day=0"}}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

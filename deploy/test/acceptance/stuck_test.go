@@ -15,7 +15,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
-	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 // stuckCallMax has room for an election on a busy machine, and is below the 7 s after which
@@ -39,11 +38,7 @@ func TestNoCallWaitsForAStuckDaemon(t *testing.T) {
 		}{{"stored-1", 1}, {"stored-1", 2}, {"consensusd-1", 2}, {"leased-1", 1}, {"nats", 1}, {"consensusd-1", 1}} {
 			t.Run(fmt.Sprintf("%s while m%d leads", c.stuck, c.leader), func(t *testing.T) {
 				for _, endpoint := range tg.Endpoints() {
-					for series(t, endpoint, "quartet_gatewayd_ejected_stores") > 0 {
-						if clock.Sleep(ctx, 20*time.Millisecond) != nil {
-							t.Fatal("a store is not taken back")
-						}
-					}
+					eventually(ctx, t, "no store is ejected", func() bool { return series(t, endpoint, "quartet_gatewayd_ejected_stores") == 0 })
 				}
 				s, to := newScene(t, tg), statusOf(t, tg.client, tg.Endpoints()[c.leader-1]).Header.MemberId
 				if _, err := pb.NewMaintenanceClient(s.leaderConn()).MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: to}); err != nil {

@@ -20,13 +20,14 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/deploy/test/tier"
+	"github.com/quartet-kv/quartet/services/lib/clock"
 )
 
 var targetsFlag = flag.String("targets", os.Getenv("ACCEPTANCE_TARGETS"),
 	"comma-separated kinds of cluster to run on (up, compact, split, etcd37, etcd34); default: compact, and with -short also split")
 
-var engineFlag = flag.String("engine", os.Getenv("ACCEPTANCE_ENGINE"), "comma-separated storage engines of Quartet's members; default: badger")
+var engineFlag = flag.String("engine", os.Getenv("ACCEPTANCE_ENGINE"),
+	"comma-separated storage engines of Quartet's members; default: badger. It skips the tests that do not depend on the engine")
 
 // firstEngine returns the engine of the first member.
 func firstEngine() string { return harness.Options{Engine: *engineFlag}.EngineOf(0) }
@@ -49,28 +50,31 @@ type target struct {
 
 // suite is the state of one run of the tests.
 type suite struct {
-	kinds    []harness.Kind
-	explicit bool // the kinds were asked for by name
-	bins     *harness.Binaries
+	kinds []harness.Kind
+	bins  *harness.Binaries
+	// engineTests has the names of the tests that have called dependsOnEngine.
+	engineTests sync.Map
 
 	mu struct {
 		sync.Mutex
 		shared map[harness.Kind]*target
+		// disagreed is set once the endpoints of a shared cluster have disagreed.
+		disagreed bool
 	}
 }
 
 var current suite
 
-// compactParallelMin is the least default of -parallel for a run without -targets. Most tests wait for elections or
-// leases, so one test for each core would leave a small machine idle.
-const compactParallelMin = 4
+// parallelMin is the least default of -parallel. Most tests wait for elections or leases, so one test for each core
+// would leave a small machine idle.
+const parallelMin = 4
 
 func TestMain(m *testing.M) {
 	flag.Parse()
 	parallelGiven := false
 	flag.Visit(func(f *flag.Flag) { parallelGiven = parallelGiven || f.Name == "test.parallel" })
-	if !parallelGiven && *targetsFlag == "" && !tier.Etcd.Selected() && !harness.Instrumented {
-		_ = flag.Set("test.parallel", fmt.Sprint(max(compactParallelMin, runtime.GOMAXPROCS(0)))) // the value is valid
+	if !parallelGiven && !harness.Instrumented {
+		_ = flag.Set("test.parallel", fmt.Sprint(max(parallelMin, runtime.GOMAXPROCS(0)))) // the value is valid
 	}
 	os.Exit(current.run(m))
 }
@@ -90,44 +94,42 @@ func (s *suite) run(m *testing.M) int {
 	if *endpointsFlag != "" {
 		s.kinds = []harness.Kind{harness.Running}
 	}
-	s.explicit = len(s.kinds) > 0
-	if !s.explicit {
+	if len(s.kinds) == 0 {
 		s.kinds = []harness.Kind{harness.Compact}
-	}
-	if !s.explicit && testing.Short() {
-		s.kinds = append(s.kinds, harness.Split)
-	}
-	if !s.explicit && tier.Etcd.Selected() {
-		s.kinds = append(s.kinds, harness.Etcd37, harness.Etcd34)
+		if testing.Short() {
+			s.kinds = append(s.kinds, harness.Split)
+		}
 	}
 	s.bins = harness.NewBinaries(dir)
 	s.bins.Fetch = true
 	s.mu.shared = map[harness.Kind]*target{}
-	defer s.stop()
-	return max(m.Run(), s.checkEndpointsAgree())
-}
-
-// checkEndpointsAgree asks, after everything that the tests did, for the count
-// of all keys and the revision at every endpoint.
-func (s *suite) checkEndpointsAgree() (code int) {
-	ctx, cancel := context.WithTimeout(context.Background(), testWithin)
-	defer cancel()
-	for kind, tg := range s.mu.shared {
-		answers := map[string][]string{}
-		for _, ep := range tg.Endpoints() {
-			answer, err := countAt(ctx, tg, ep)
-			if err != nil {
-				answer = err.Error()
-				code = 1
-			}
-			answers[answer] = append(answers[answer], ep)
-		}
-		if len(answers) != 1 || code != 0 {
-			fmt.Printf("--- FAIL: endpoints of %s disagree after the tests: %v\n", kind, answers)
-			code = 1
-		}
+	code := m.Run()
+	s.stopShared()
+	if s.mu.disagreed {
+		return 1
 	}
 	return code
+}
+
+// endpointsAgree reports whether all endpoints have the same number of keys and the same revision, and prints a failure if not.
+func endpointsAgree(tg *target) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), testWithin)
+	defer cancel()
+	answers := map[string][]string{}
+	failed := false
+	for _, ep := range tg.Endpoints() {
+		answer, err := countAt(ctx, tg, ep)
+		if err != nil {
+			answer = err.Error()
+			failed = true
+		}
+		answers[answer] = append(answers[answer], ep)
+	}
+	if len(answers) != 1 || failed {
+		fmt.Printf("--- FAIL: endpoints of %s disagree after the tests: %v\n", tg.Kind(), answers)
+		return false
+	}
+	return true
 }
 
 func countAt(ctx context.Context, tg *target, endpoint string) (string, error) {
@@ -143,10 +145,15 @@ func countAt(ctx context.Context, tg *target, endpoint string) (string, error) {
 	return fmt.Sprintf("%d keys at revision %d", resp.Count, resp.Header.Revision), nil
 }
 
-func (s *suite) stop() {
+// stopShared checks and stops the shared clusters. A later test starts them again.
+func (s *suite) stopShared() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for kind, tg := range s.mu.shared {
+		delete(s.mu.shared, kind)
+		if !endpointsAgree(tg) {
+			s.mu.disagreed = true
+		}
 		tg.client.Close()
 		tg.conn.Close()
 		if err := tg.Close(); err != nil {
@@ -157,25 +164,38 @@ func (s *suite) stop() {
 
 func inCI() bool { return os.Getenv("CI") == "true" }
 
-// onEach runs a test on the shared cluster of every target.
+// onlyTarget reports whether the run has this target and no other.
+func onlyTarget(kind harness.Kind) bool { return slices.Equal(current.kinds, []harness.Kind{kind}) }
+
+// onEach runs a test on the shared clusters of all targets at the same time. The test itself must not be parallel.
 func onEach(t *testing.T, test func(*testing.T, *target)) {
 	t.Helper()
 	for _, kind := range current.kinds {
-		t.Run(string(kind), func(t *testing.T) { test(t, current.sharedTarget(t, kind)) })
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			test(t, current.sharedTarget(t, kind))
+		})
 	}
 }
+
+// dependsOnEngine marks a test that starts its own servers, and that another storage engine could fail.
+func dependsOnEngine(t *testing.T) { current.engineTests.Store(t.Name(), true) }
 
 // shortWithOwnCluster names the tests that start a cluster of their own even with -short.
 var shortWithOwnCluster = []string{"TestPermissionBypasses", "TestRestartWithAuthOn"}
 
-// requireTargets returns the selected targets among kinds, and skips the test if there is none.
-// Without kinds, it accepts every target that the suite can start. Its callers start their own servers, so
-// -short skips most of them.
+// requireTargets returns the selected targets among kinds, and skips the test if there is none. Without kinds, it accepts
+// every target that the suite can start. Every test that starts its own servers calls it. It also skips such a test under
+// -short, except for shortWithOwnCluster, and under -engine, unless the test has called dependsOnEngine.
 func requireTargets(t *testing.T, kinds ...harness.Kind) []harness.Kind {
 	t.Helper()
 	testcache.Disable() // Go has not recorded ACCEPTANCE_TARGETS, on which a skip depends
 	if testing.Short() && !slices.Contains(shortWithOwnCluster, t.Name()) {
 		t.Skip("starts its own servers")
+	}
+	top, _, _ := strings.Cut(t.Name(), "/")
+	if _, depends := current.engineTests.Load(top); *engineFlag != "" && !depends {
+		t.Skip("does not depend on the engine")
 	}
 	if len(kinds) == 0 {
 		kinds = harness.Kinds()
@@ -199,9 +219,11 @@ func onFresh(t *testing.T, opts harness.Options, test func(*testing.T, *target),
 	}
 }
 
-// startFresh starts a cluster that ends with the test.
+// startFresh starts a cluster that ends with the test. It stops the shared clusters, which would use CPU time while all
+// parallel tests run. No test uses them meanwhile, because their tests are sequential.
 func startFresh(t *testing.T, opts harness.Options) *target {
 	t.Helper()
+	current.stopShared()
 	tg := current.start(t, opts)
 	t.Cleanup(func() {
 		tg.client.Close()
@@ -273,13 +295,11 @@ func testContext(t *testing.T) context.Context {
 	return ctx
 }
 
-// eventually polls until holds returns true.
+// eventually polls until holds returns true. The pauses grow, because many conditions start a program or read all metrics.
 func eventually(ctx context.Context, t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for !holds() {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+	for pause := 10 * time.Millisecond; !holds(); pause = min(2*pause, 250*time.Millisecond) {
+		if clock.Sleep(ctx, pause) != nil {
 			t.Fatalf("timed out waiting until %s", what)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 func TestTopShowsTheClientsOfAllGateways(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 3, Args: []string{"--bcrypt-cost=4"}}, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
@@ -62,7 +62,7 @@ func TestTopShowsTheClientsOfAllGateways(t *testing.T) {
 
 // The load of a cluster that only a backup uses is zero, but a user's read of the key that the backup polls counts.
 func TestLoadOmitsThePollsOfABackup(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel() // it mostly waits
 	onFresh(t, harness.Options{Members: 1, Args: []string{"--cache-bytes=16MiB"}}, func(t *testing.T, tg *target) {
 		ctx := newUsers(t, tg).ctx

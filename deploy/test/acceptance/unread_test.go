@@ -50,9 +50,9 @@ func requestWithoutReading(s *scene, req *pb.RangeRequest, n int) {
 }
 
 func TestUnreadResponsesDoNotAffectOtherConnections(t *testing.T) {
+	t.Parallel()
 	const servedWithin = 10 * time.Second
-	t.Setenv("QUARTET_GATEWAYD_UNSENT_BYTES", fmt.Sprint(32<<20))
-	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Members: 1, Env: []string{"QUARTET_GATEWAYD_UNSENT_BYTES=32MiB"}}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
 		s.must(s.put("large", strings.Repeat("v", 1<<20)))
 		// Together, these connections ask for far more than the limit.
@@ -71,7 +71,8 @@ func TestUnreadResponsesDoNotAffectOtherConnections(t *testing.T) {
 }
 
 func TestHTTPClientMayPauseWhileReading(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	const keys, valueBytes, pause = 16, 1 << 20, 30 * time.Second
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

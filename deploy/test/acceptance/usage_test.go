@@ -12,6 +12,7 @@ import (
 )
 
 func TestUsageNeedsRootAndSkipsADeadStore(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{Members: 3, Args: []string{"--bcrypt-cost=4"}}, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)

@@ -212,7 +212,7 @@ func TestWatchFromHistory(t *testing.T) {
 // putMany makes n revisions, on seven keys, from several callers at once.
 func (s *scene) putMany(n int) {
 	s.t.Helper()
-	const callers = 20
+	const callers = 100
 	var wg sync.WaitGroup
 	for c := range callers {
 		wg.Go(func() {
@@ -377,7 +377,7 @@ func TestWatchFragments(t *testing.T) {
 func TestWatchersAgreeUnderConcurrentWrites(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
-		const writers, each = 8, 50
+		const writers, each = 20, 20
 		const total = writers*each + 1
 		s.must(s.put("first", "1")) // a watch from a future revision is another test's matter
 		var live []clientv3.WatchChan

@@ -48,6 +48,9 @@ func (s *scene) clientAt(endpoint string) *clientv3.Client {
 }
 
 func TestWatchAfterAListHasAllEventsUpToEachHeader(t *testing.T) {
+	if testing.Short() {
+		t.Skip("is a load test")
+	}
 	const clientsPerEndpoint, rounds = 4, 12
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)
@@ -136,6 +139,9 @@ func TestWatchBacklogIsSplitAfterThousandRevisionsOfTheWatcher(t *testing.T) {
 }
 
 func TestSyncedWatchersGetOneResponseForEachRevision(t *testing.T) {
+	if testing.Short() {
+		t.Skip("is a load test")
+	}
 	const watchers, writes = 300, 120 // etcd merges revisions once 128 responses wait for a stream
 	onEach(t, func(t *testing.T, tg *target) {
 		s := newScene(t, tg)

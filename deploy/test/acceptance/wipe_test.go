@@ -9,6 +9,7 @@ import (
 )
 
 func TestWipedMemberReplacesItself(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	onFresh(t, harness.Options{SelfHeal: true}, func(t *testing.T, tg *target) {
 		requireThirdReplaced(t, tg, func() {
@@ -20,20 +21,17 @@ func TestWipedMemberReplacesItself(t *testing.T) {
 
 // The test is not parallel, because another cluster could take the ports of a stopped `up --split`.
 func TestUpHealsRemovedDirectory(t *testing.T) {
-	tier.Long.Require(t)
-	for _, kind := range []harness.Kind{harness.Up, harness.Split} {
-		t.Run(string(kind), func(t *testing.T) {
-			tg := startFresh(t, harness.Options{Kind: kind})
-			requireThirdReplaced(t, tg, func() {
-				noError(t, tg.Halt(patientContext(t)))
-				noError(t, os.RemoveAll(tg.MemberDir("m3")))
-				noError(t, tg.Launch(patientContext(t)))
-			})
-			requireThirdReplaced(t, tg, func() {
-				eventually(testContext(t), t, "the removal of a running member's directory", func() bool { return os.RemoveAll(tg.MemberDir("m3")) == nil })
-			})
+	tier.Release.Require(t)
+	onFresh(t, harness.Options{}, func(t *testing.T, tg *target) {
+		requireThirdReplaced(t, tg, func() {
+			noError(t, tg.Halt(patientContext(t)))
+			noError(t, os.RemoveAll(tg.MemberDir("m3")))
+			noError(t, tg.Launch(patientContext(t)))
 		})
-	}
+		requireThirdReplaced(t, tg, func() {
+			eventually(testContext(t), t, "the removal of a running member's directory", func() bool { return os.RemoveAll(tg.MemberDir("m3")) == nil })
+		})
+	}, harness.Up, harness.Split)
 }
 
 // requireThirdReplaced checks that after wipe, m3 votes under a new ID and has the earlier writes.
