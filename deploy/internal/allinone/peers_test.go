@@ -210,6 +210,7 @@ func issue(t *testing.T, dir, name string, hosts ...string) []string {
 }
 
 func TestFirstStartFlagsAreIgnoredWithData(t *testing.T) {
+	t.Parallel()
 	members := newTestMembers(t, 1)
 	// On a busy machine, any request can exceed the default thresholds.
 	thresholds := []string{"--warning-apply-duration=1h", "--warning-unary-request-duration=1h"}
@@ -242,7 +243,8 @@ func TestFirstStartFlagsAreIgnoredWithData(t *testing.T) {
 }
 
 func TestMembersMayShareAName(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	members := newTestMembers(t, 2)
 	bootstrap(members)
 	clients := map[uint64][]string{}
@@ -271,7 +273,8 @@ func TestMembersMayShareAName(t *testing.T) {
 }
 
 func TestMembersMoveToTLSAndBackOneAtATime(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	members := newTestMembers(t, 3)
 	tls := issue(t, t.TempDir(), "peer", "127.0.0.1")
 	bootstrap(members, tls...)
@@ -289,6 +292,7 @@ func TestMembersMoveToTLSAndBackOneAtATime(t *testing.T) {
 }
 
 func TestPeerURLsChangeWhileAMemberIsDown(t *testing.T) {
+	t.Parallel()
 	members := newTestMembers(t, 3)
 	bootstrap(members)
 	down, moved, other := members[0], members[1], members[2]
@@ -335,7 +339,8 @@ func TestEachPeerURLHasItsOwnScheme(t *testing.T) {
 }
 
 func TestURLThatReachesAnotherMemberIsSkipped(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	all := newTestMembers(t, 3)
 	stranger, members := all[0], all[1:]
 	bootstrap(all[:1])
@@ -365,6 +370,7 @@ func TestHostNamesAreResolvedForComparison(t *testing.T) {
 }
 
 func TestRefusedCertificateIsLoggedOnBothSides(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		host, flag, cause string
 	}{
@@ -399,7 +405,8 @@ func TestTruncatedAutoTLSKeyIsReplaced(t *testing.T) {
 }
 
 func TestOnlyALastingLossOfQuorumIsAWarning(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	members := newTestMembers(t, 3)
 	bootstrap(members)
 	last := members[2]

@@ -19,6 +19,7 @@ func (m *testMember) overview() *gatewaypb.Cluster {
 }
 
 func TestPeersReconnectAfterAFailedRenewal(t *testing.T) {
+	t.Parallel()
 	members := newTestMembers(t, 2)
 	ca := t.TempDir()
 	for _, m := range members {
