@@ -13,7 +13,8 @@ import (
 )
 
 func TestAccessNeedsTheRootRole(t *testing.T) {
-	onEachKind(t, tier.Slow, 1, func(t *testing.T, c *cluster) {
+	tier.Slow.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		// The server must not wait for the future revision.
 		prompt, cancel := context.WithTimeout(ctx, defaultLimits.call)

@@ -33,14 +33,13 @@ type cluster struct {
 	client *clientv3.Client
 }
 
-// onEachKind runs a test on Quartet in the given group, and on etcd 3.4 to 3.7 in the group Etcd.
-func onEachKind(t *testing.T, group tier.Group, members int, test func(*testing.T, *cluster)) {
+// onEachKind runs a test in parallel on Quartet and, if etcdGroup is selected, on etcd 3.4 to 3.7.
+func onEachKind(t *testing.T, etcdGroup tier.Group, members int, test func(*testing.T, *cluster)) {
+	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Compact, harness.Etcd34, harness.Etcd35, harness.Etcd36, harness.Etcd37} {
 		t.Run(string(kind), func(t *testing.T) {
-			if kind.Quartet() {
-				group.Require(t)
-			} else {
-				tier.Etcd.Require(t)
+			if !kind.Quartet() {
+				etcdGroup.Require(t)
 			}
 			t.Parallel()
 			options := harness.Options{

@@ -21,7 +21,8 @@ import (
 )
 
 func TestCompaction(t *testing.T) {
-	onEachKind(t, tier.Slow, 1, func(t *testing.T, c *cluster) {
+	tier.Slow.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		empty, _ := c.snapshot()
 		if empty.Revision != 1 {
 			t.Fatalf("an empty cluster is at revision %d", empty.Revision)
@@ -56,7 +57,8 @@ func TestCompaction(t *testing.T) {
 }
 
 func TestRestoredCluster(t *testing.T) {
-	onEachKind(t, tier.Slow, 1, func(t *testing.T, c *cluster) {
+	tier.Slow.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		c.put("a", "common")
 		common, _ := c.snapshot()
 		older := filepath.Join(t.TempDir(), "older")
@@ -81,7 +83,8 @@ func TestRestoredCluster(t *testing.T) {
 }
 
 func TestBumpedRevisionHasNoEvents(t *testing.T) {
-	onEachKind(t, tier.Slow, 1, func(t *testing.T, c *cluster) {
+	tier.Slow.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		if c.Kind() == harness.Etcd34 {
 			t.Skip("etcd 3.4.23 cannot bump a revision")
 		}
@@ -112,7 +115,8 @@ func TestBumpedRevisionHasNoEvents(t *testing.T) {
 }
 
 func TestKilledMember(t *testing.T) {
-	onEachKind(t, tier.Long, 3, func(t *testing.T, c *cluster) {
+	tier.Release.Require(t)
+	onEachKind(t, tier.Etcd, 3, func(t *testing.T, c *cluster) {
 		from, _ := c.snapshot()
 		f := c.follow(from).reach(c.put("a", "1"))
 		must(t, c.Kill(t.Context(), "m1"))
@@ -134,7 +138,8 @@ func TestKilledMember(t *testing.T) {
 }
 
 func TestRevisionOfManyMegabytes(t *testing.T) {
-	onEachKind(t, tier.Long, 1, func(t *testing.T, c *cluster) {
+	tier.Release.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		const keys, keyBytes = 40, 300 << 10
 		from, _ := c.snapshot()
 		live := c.follow(from).reach(from.Revision)
@@ -158,7 +163,8 @@ func TestRevisionOfManyMegabytes(t *testing.T) {
 
 // etcd's time to split this revision into fragments would be quadratic in the number of keys.
 func TestDeleteOfManyKeys(t *testing.T) {
-	onEachKind(t, tier.Long, 1, func(t *testing.T, c *cluster) {
+	tier.Release.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		const transactions, puts = 600, 128
 		for i := range transactions {
 			ops := make([]clientv3.Op, puts)

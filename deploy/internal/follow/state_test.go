@@ -16,7 +16,8 @@ import (
 )
 
 func TestLeases(t *testing.T) {
-	onEachKind(t, tier.Slow, 1, func(t *testing.T, c *cluster) {
+	tier.Slow.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		known := c.grant(500)
 		from, _ := c.snapshot()
 		gone, named, idle := c.grant(600), c.grant(700), c.grant(800)
@@ -38,7 +39,8 @@ func TestLeases(t *testing.T) {
 }
 
 func TestAlarms(t *testing.T) {
-	onEachKind(t, tier.Long, 3, func(t *testing.T, c *cluster) {
+	tier.Release.Require(t)
+	onEachKind(t, tier.Etcd, 3, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		from, _ := c.snapshot()
 		id := c.grant(2)
@@ -87,7 +89,8 @@ func TestAlarms(t *testing.T) {
 }
 
 func TestAuth(t *testing.T) {
-	onEachKind(t, tier.Slow, 1, func(t *testing.T, c *cluster) {
+	tier.Slow.Require(t)
+	onEachKind(t, tier.Etcd, 1, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		var previous string
 		serials := map[AuthSerial]bool{}

@@ -21,7 +21,8 @@ import (
 )
 
 func TestChangesAfterTheFreezeAreNotCopied(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.enableAuth()
 		f.login("root", "secret")
 		elsewhere := func(c *Config) { c.DataDir = f.TempDir() }
@@ -61,7 +62,8 @@ func TestChangesAfterTheFreezeAreNotCopied(t *testing.T) {
 }
 
 func TestFirstRoleAfterTheFreezeIsNotCopied(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.do(f.freeze())
 		want := f.start(0, nil).wait()
 		f.must(os.RemoveAll(f.dirOf(0)))
@@ -75,6 +77,7 @@ func TestFirstRoleAfterTheFreezeIsNotCopied(t *testing.T) {
 }
 
 func TestFreezeOfAnOlderReleaseCanOnlyBeAborted(t *testing.T) {
+	tier.Etcd.Require(t)
 	f := startSource(t, harness.Options{Kind: harness.Etcd34, Members: 1})
 	f.must(setAlarm(f.ctx, f.client, pb.AlarmRequest_ACTIVATE, FreezeID))
 	f.start(0, nil).waitFailure(errAmbiguousFreeze)
@@ -83,6 +86,7 @@ func TestFreezeOfAnOlderReleaseCanOnlyBeAborted(t *testing.T) {
 }
 
 func TestEtcd35WithASeparateHTTPPortReportsPasswordChanges(t *testing.T) {
+	tier.Etcd.Require(t)
 	port, err := ports.Free(1)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +123,8 @@ func (f *fixture) issueCertificates() (flags []string, users map[string]*tls.Con
 }
 
 func TestThreeMembersMigrateOverTLS(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Etcd.Require(t)
+	t.Parallel()
 	flags, users := (&fixture{T: t}).issueCertificates()
 	for _, kind := range sourceKinds {
 		t.Run(string(kind), func(t *testing.T) {

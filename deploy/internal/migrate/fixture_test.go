@@ -48,22 +48,22 @@ type fixture struct {
 	client  *clientv3.Client
 }
 
-// forEachSource runs test on Quartet in the given group, and on etcd 3.4 to 3.7 in the group Etcd.
-func forEachSource(t *testing.T, group tier.Group, members int, test func(*fixture)) {
+// forEachSource runs a test on Quartet and, if etcdGroup is selected, on etcd 3.4 to 3.7.
+func forEachSource(t *testing.T, etcdGroup tier.Group, members int, test func(*fixture)) {
+	t.Parallel()
 	for _, kind := range sourceKinds {
 		t.Run(string(kind), func(t *testing.T) {
-			if kind.Quartet() {
-				group.Require(t)
+			if !kind.Quartet() {
+				etcdGroup.Require(t)
 			}
 			test(startSource(t, harness.Options{Kind: kind, Members: members}))
 		})
 	}
 }
 
+// startSource makes the test parallel, and starts a cluster with short timeouts.
 func startSource(t *testing.T, o harness.Options) *fixture {
-	if !o.Kind.Quartet() {
-		tier.Etcd.Require(t)
-	}
+	t.Parallel()
 	o.Binaries, o.ElectionTimeout = binaries, 500*time.Millisecond
 	o.Env = append(o.Env, "ETCD_BCRYPT_COST=4") // under the race detector, a login at the default cost takes seconds
 	cluster, err := harness.Start(t.Context(), o)

@@ -22,7 +22,8 @@ func TestOutdatedMemberships(t *testing.T) {
 }
 
 func TestFewerMembersNeedConsent(t *testing.T) {
-	forEachSource(t, tier.Long, 2, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 2, func(f *fixture) {
 		alone := func(c *Config) { c.Seed.Members = c.Seed.Members[:1] }
 		f.start(0, nil, alone).waitFailure(errMembership)
 		warning := map[string]func(){"the new cluster has other members": func() {}}

@@ -26,7 +26,7 @@ import (
 )
 
 func TestMembersFromDifferentSnapshotsContinueTheSource(t *testing.T) {
-	forEachSource(t, tier.Slow, 3, func(f *fixture) {
+	forEachSource(t, tier.Etcd, 3, func(f *fixture) {
 		kept, revoked := f.grant(600), f.grant(700)
 		f.put("kept", clientv3.WithLease(kept))
 		f.put("revoked", clientv3.WithLease(revoked))
@@ -73,7 +73,8 @@ func TestMembersFromDifferentSnapshotsContinueTheSource(t *testing.T) {
 }
 
 func TestMigrationSurvivesInterruptions(t *testing.T) {
-	forEachSource(t, tier.Slow, 1, func(f *fixture) {
+	tier.Slow.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.put("first")
 		interrupted := f.start(0, nil).waitReady()
 		interrupted.stop()
@@ -101,7 +102,8 @@ func TestMigrationSurvivesInterruptions(t *testing.T) {
 }
 
 func TestComparisonSurvivesACompaction(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.put("first")
 		r := f.start(0, map[string]func(){"comparing the keys": f.compactPast}).waitReady()
 		f.do(f.freeze())
@@ -135,7 +137,8 @@ func (f *fixture) afterFinish(action func()) {
 }
 
 func TestNothingWrongIsPublished(t *testing.T) {
-	forEachSource(t, tier.Slow, 1, func(f *fixture) {
+	tier.Slow.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.put("key")
 		f.intercept(func(response any) {
 			if r, ok := response.(*pb.RangeResponse); ok && len(r.Kvs) > 0 {
@@ -174,7 +177,8 @@ func TestNothingWrongIsPublished(t *testing.T) {
 }
 
 func TestMembersOfDifferentCutOversHaveDifferentClusterIDs(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.do(f.freeze())
 		first := f.start(0, nil).wait()
 		f.must(os.RemoveAll(f.dirOf(0)))
@@ -188,7 +192,8 @@ func TestMembersOfDifferentCutOversHaveDifferentClusterIDs(t *testing.T) {
 }
 
 func TestChangesOfAuthArrive(t *testing.T) {
-	forEachSource(t, tier.Long, 3, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 3, func(f *fixture) {
 		f.do(f.client.UserAdd(f.ctx, "root", "secret"))
 		f.do(f.client.RoleAdd(f.ctx, "root"))
 		f.do(f.client.UserGrantRole(f.ctx, "root", "root"))
@@ -223,7 +228,8 @@ func TestChangesOfAuthArrive(t *testing.T) {
 }
 
 func TestFreezeStopsAllChanges(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		lease := f.grant(5)
 		f.put("leased", clientv3.WithLease(lease))
 		revision, err := f.freeze()
@@ -261,7 +267,8 @@ func TestFreezeStopsAllChanges(t *testing.T) {
 }
 
 func TestRealCorruptAlarmIsNoCutOver(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		r := f.start(0, nil).waitReady()
 		alarm := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 7, Alarm: pb.AlarmType_CORRUPT}
 		f.do(pb.NewMaintenanceClient(f.client.ActiveConnection()).Alarm(f.ctx, alarm))
@@ -280,7 +287,8 @@ func TestRealCorruptAlarmIsNoCutOver(t *testing.T) {
 }
 
 func TestMigrationOutlivesTheMemberThatItReads(t *testing.T) {
-	forEachSource(t, tier.Long, 3, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 3, func(f *fixture) {
 		r := f.start(0, nil).waitReady()
 		src, err := connect(f.ctx, f.config, slog.New(slog.DiscardHandler))
 		f.must(err)
@@ -301,7 +309,8 @@ func TestMigrationOutlivesTheMemberThatItReads(t *testing.T) {
 }
 
 func TestFreezeOutlivesARestartOfTheSource(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.do(f.client.Compact(f.ctx, 1))
 		f.do(f.freeze())
 		f.must(f.cluster.Kill(f.ctx, "m1"))
@@ -314,7 +323,8 @@ func TestFreezeOutlivesARestartOfTheSource(t *testing.T) {
 }
 
 func TestAnotherHistoryIsAnError(t *testing.T) {
-	forEachSource(t, tier.Long, 1, func(f *fixture) {
+	tier.Release.Require(t)
+	forEachSource(t, tier.Etcd, 1, func(f *fixture) {
 		f.put("key")
 		r := f.start(0, nil).waitReady()
 		f.must(f.cluster.Kill(f.ctx, "m1"))

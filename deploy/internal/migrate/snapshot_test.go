@@ -17,9 +17,11 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/follow"
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestLastingFailuresTakeFewSnapshots(t *testing.T) {
+	tier.Etcd.Require(t)
 	f := startSource(t, harness.Options{Kind: harness.Etcd34, Members: 1})
 	var snapshots atomic.Int64
 	refuse := true
@@ -51,6 +53,7 @@ func TestLastingFailuresTakeFewSnapshots(t *testing.T) {
 }
 
 func TestKeyWhoseLeaseIsMissingIsCopied(t *testing.T) {
+	tier.Etcd.Require(t)
 	f := startSource(t, harness.Options{Kind: harness.Etcd36, Members: 1})
 	lease := f.grant(600)
 	f.put("overwritten", clientv3.WithLease(lease))
