@@ -83,14 +83,16 @@ func TestSplitWalkFollowsItsPage(t *testing.T) {
 
 // TestSplitOnSeveralHosts runs the walk of split.md, which takes about a minute.
 func TestSplitOnSeveralHosts(t *testing.T) {
-	tier.Docs.Require(t)
-	tier.Long.Require(t)
-	program, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Compact)
-	if err != nil {
-		t.Fatal(err)
-	}
-	walk := quote(t, readText(t, splitWalk), readBlocks(t))
-	runApart(t, program, readText(t, "testdata/prelude.sh")+walk)
+	tier.Release.Require(t)
+	t.Parallel()
+	runApart(t, build(t, harness.Compact), readWalk(t, splitWalk))
+}
+
+// TestMigrationFromEtcd37 repeats a walk that TestDocs runs with the installed etcd.
+func TestMigrationFromEtcd37(t *testing.T) {
+	tier.Etcd.Require(t)
+	t.Parallel()
+	runApart(t, build(t, harness.Compact), readWalk(t, "testdata/walks/migrating.sh"), "ETCD="+build(t, harness.Etcd37))
 }
 
 // TestDocs runs all walks except splitWalk, in parallel.
@@ -100,37 +102,36 @@ func TestDocs(t *testing.T) {
 	if out, err := exec.Command("bash", "-c", probe).CombinedOutput(); err != nil && os.Getenv("CI") != "true" {
 		t.Skipf("%v: %s", err, out)
 	}
-	program, err := harness.NewBinaries(t.TempDir()).Of(t.Context(), harness.Compact)
-	if err != nil {
-		t.Fatal(err)
-	}
-	blocks := readBlocks(t)
+	program := build(t, harness.Compact)
 	for _, path := range findFiles(t, "testdata/walks", ".sh") {
 		if path == splitWalk {
 			continue
 		}
-		script := readText(t, "testdata/prelude.sh") + quote(t, readText(t, path), blocks)
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			t.Parallel()
 			var env []string
 			if filepath.Base(path) == "bench.sh" {
 				env = []string{"BENCHMARKS=" + buildBenchmarks(t)}
 			}
-			runApart(t, program, script, env...)
+			runApart(t, program, readWalk(t, path), env...)
 		})
-		if filepath.Base(path) == "migrating.sh" && tier.Etcd.Selected() {
-			t.Run("migrating.sh from etcd 3.7", func(t *testing.T) {
-				t.Parallel()
-				binaries := harness.NewBinaries(t.TempDir())
-				binaries.Fetch = true
-				etcd, err := binaries.Of(t.Context(), harness.Etcd37)
-				if err != nil {
-					t.Fatal(err)
-				}
-				runApart(t, program, script, "ETCD="+etcd)
-			})
-		}
 	}
+}
+
+// readWalk returns the complete script of a walk.
+func readWalk(t *testing.T, path string) string {
+	return readText(t, "testdata/prelude.sh") + quote(t, readText(t, path), readBlocks(t))
+}
+
+// build returns the program that serves a kind of cluster.
+func build(t *testing.T, kind harness.Kind) string {
+	binaries := harness.NewBinaries(t.TempDir())
+	binaries.Fetch = true
+	program, err := binaries.Of(t.Context(), kind)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return program
 }
 
 // buildBenchmarks returns the program deploy/test/benchmarks. A walk has no build cache, so it cannot use "go run".
