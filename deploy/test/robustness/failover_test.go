@@ -15,7 +15,8 @@ import (
 // TestFailover checks that a client of one follower is served while each fault lasts. With -v it prints how long
 // each kind of request waited.
 func TestFailover(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	onOwnMachines(t, func(t *testing.T, s *scene) {
 		for i := range s.on("m1") {
 			s.served(t, 1, func(leader, _ string) (string, func()) {

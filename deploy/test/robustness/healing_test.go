@@ -20,18 +20,40 @@ import (
 
 const (
 	scriptWithin = 10 * time.Minute
-	waitsLine    = "this member has no usable Raft log and waits"
+	// scriptPause limits the clients to about 100 calls per second. A script needs calls in flight, but no saturation.
+	scriptPause = 60 * time.Millisecond
+	waitsLine   = "this member has no usable Raft log and waits"
 )
 
-// inBothModes runs a scripted trial on a compact and on a split cluster.
+var modes = []harness.Kind{harness.Compact, harness.Split}
+
+// binaries has the program that all scripts share.
+var binaries *harness.Binaries
+
+func TestMain(m *testing.M) {
+	dir, err := os.MkdirTemp("", "robustness-bin-")
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+	binaries = harness.NewBinaries(dir)
+	m.Run()
+}
+
+// runScript runs a scripted trial under a light load, and fails the test for each finding.
+func runScript(t *testing.T, scripted trial) {
+	scripted.bins = binaries
+	scripted.lasts = scriptWithin
+	scripted.pause = scriptPause
+	for _, finding := range run(t, scripted) {
+		t.Error(finding)
+	}
+}
+
+// inBothModes runs a scripted trial on a compact and then on a split cluster.
 func inBothModes(t *testing.T, scripted trial) {
-	scripted.bins, scripted.lasts = harness.NewBinaries(t.TempDir()), scriptWithin
-	for _, scripted.kind = range []harness.Kind{harness.Compact, harness.Split} {
-		t.Run(string(scripted.kind), func(t *testing.T) {
-			for _, finding := range run(t, scripted) {
-				t.Error(finding)
-			}
-		})
+	for _, scripted.kind = range modes {
+		t.Run(string(scripted.kind), func(t *testing.T) { runScript(t, scripted) })
 	}
 }
 
@@ -58,6 +80,7 @@ func leaderOf(t *testing.T, s *scene) harness.Member {
 
 func TestWipedMembersHeal(t *testing.T) {
 	tier.Release.Require(t)
+	t.Parallel()
 	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
 		for _, m := range s.Members() {
 			must(t, s.wipe(m.Name, false))
@@ -68,21 +91,24 @@ func TestWipedMembersHeal(t *testing.T) {
 }
 
 func TestDamagedFilesHeal(t *testing.T) {
-	tier.Long.Require(t)
-	for _, d := range []damage{flipped, truncated, deleted, rolledBack} {
-		t.Run(string(d), func(t *testing.T) { inBothModes(t, trial{script: d.toEachTarget}) })
+	tier.Release.Require(t)
+	t.Parallel()
+	for turn, d := range []damage{flipped, truncated, deleted, rolledBack} {
+		t.Run(string(d), func(t *testing.T) {
+			t.Parallel()
+			inBothModes(t, trial{script: func(t *testing.T, s *scene) {
+				d.toEach(t, s, share(d.targets("badger"), s.Kind(), turn, tier.Large))
+			}})
+		})
 	}
 }
 
 func TestUnreadableFilesHeal(t *testing.T) {
-	tier.Long.Require(t)
-	onOwnMachines(t, unreadable.toEachTarget)
-}
-
-func TestFileWithABadSectorIsDamagedAgain(t *testing.T) {
-	tier.Long.Require(t)
-	const unneeded = "store/badger/SYNCED" // no repair rewrites it
+	tier.Release.Require(t)
+	t.Parallel()
+	const unneeded = "store/badger/SYNCED" // no repair rewrites it, so its bad sector remains until the next damage
 	onOwnMachines(t, func(t *testing.T, s *scene) {
+		unreadable.toEach(t, s, share(unreadable.targets("badger"), s.Kind(), 0, tier.Large))
 		must(t, s.damage(0, unneeded, unreadable))
 		must(t, s.damage(0, unneeded, truncated))
 	})
@@ -90,7 +116,7 @@ func TestFileWithABadSectorIsDamagedAgain(t *testing.T) {
 
 // onOwnMachines is inBothModes with a simulated network and simulated disks.
 func onOwnMachines(t *testing.T, script func(*testing.T, *scene)) {
-	programs, err := harness.NewBinaries(t.TempDir()).Environment(t.Context(), []harness.Kind{harness.Compact})
+	programs, err := binaries.Environment(t.Context(), []harness.Kind{harness.Compact})
 	must(t, err)
 	own, err := machines.InOwnNamespaces(t, programs...)
 	if errors.Is(err, machines.ErrUnavailable) && os.Getenv("CI") == "" {
@@ -101,9 +127,20 @@ func onOwnMachines(t *testing.T, script func(*testing.T, *scene)) {
 	}
 }
 
-// toEachTarget damages one kind of file of m1 after the other. After a failure it continues with a wiped m1.
-func (d damage) toEachTarget(t *testing.T, s *scene) {
-	for _, target := range d.targets("badger") {
+// share returns the cases that a mode runs. The two modes take turns, so that each case runs once, and turn selects the
+// mode that begins. If the group full is selected, both modes run all cases.
+func share(cases []string, mode harness.Kind, turn int, full tier.Group) (own []string) {
+	for i, c := range cases {
+		if full.Selected() || modes[(turn+i)%len(modes)] == mode {
+			own = append(own, c)
+		}
+	}
+	return own
+}
+
+// toEach damages one kind of file of m1 after the other. After a failure it continues with a wiped m1.
+func (d damage) toEach(t *testing.T, s *scene, targets []string) {
+	for _, target := range targets {
 		t.Run(strings.ReplaceAll(target, "/", ":"), func(t *testing.T) {
 			if err := s.damage(0, target, d); err != nil {
 				t.Errorf("%v\n%s", err, s.LogTails(5))
@@ -114,7 +151,8 @@ func (d damage) toEachTarget(t *testing.T, s *scene) {
 }
 
 func TestGrowByStartingAndShrink(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	inBothModes(t, trial{members: 1, script: func(t *testing.T, s *scene) {
 		for len(s.Members()) < 5 {
 			must(t, errors.Join(s.StartMember(), s.StartMember()))
@@ -143,7 +181,8 @@ func TestGrowByStartingAndShrink(t *testing.T) {
 
 // The leader survives, because only the leader is sure to have every acknowledged write.
 func TestTwoWipedMembersWaitForTheOperator(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
 		ctx := stepContext(t)
 		must(t, until(ctx, "some writes", func() bool { return s.load.Seen() > 100 }))
@@ -188,27 +227,36 @@ func startWaiting(t *testing.T, s *scene, member string) {
 	must(t, until(stepContext(t), member+" to log that it waits", waits))
 }
 
+// TestEmptyMembersFormOneCluster starts the members in every order. Each member is the last one in both modes.
 func TestEmptyMembersFormOneCluster(t *testing.T) {
-	tier.Long.Require(t)
-	for _, order := range []string{"m1,m2,m3", "m1,m3,m2", "m2,m1,m3", "m2,m3,m1", "m3,m1,m2", "m3,m2,m1"} {
-		names := strings.Split(order, ",")
-		prepare := func(t *testing.T, s *scene) {
-			ctx := stepContext(t)
-			for _, member := range names {
-				must(t, s.Wipe(ctx, member))
-			}
-			for _, p := range s.Processes() { // no daemon may remember the first cluster
-				must(t, errors.Join(s.Kill(ctx, p.Name), s.Restart(p.Name)))
-			}
+	tier.Release.Require(t)
+	t.Parallel()
+	orders := []string{"m1,m2,m3", "m2,m1,m3", "m3,m1,m2", "m1,m3,m2", "m2,m3,m1", "m3,m2,m1"}
+	for _, mode := range modes {
+		for _, order := range share(orders, mode, 0, tier.Large) {
+			t.Run(string(mode)+","+order, func(t *testing.T) { formInOrder(t, mode, strings.Split(order, ",")) })
 		}
-		script := func(t *testing.T, s *scene) {
-			ctx := stepContext(t)
-			startWaiting(t, s, names[0])
-			startWaiting(t, s, names[1])
-			must(t, s.RestartMember(names[2]))
-			must(t, s.waitIntact(ctx))
-			must(t, until(ctx, "some writes", func() bool { return s.load.Seen() > 100 }))
-		}
-		t.Run(order, func(t *testing.T) { inBothModes(t, trial{prepare: prepare, script: script}) })
 	}
+}
+
+// formInOrder empties all members of a cluster, and starts them one by one under load.
+func formInOrder(t *testing.T, mode harness.Kind, names []string) {
+	prepare := func(t *testing.T, s *scene) {
+		ctx := stepContext(t)
+		for _, member := range names {
+			must(t, s.Wipe(ctx, member))
+		}
+		for _, p := range s.Processes() { // no daemon may remember the first cluster
+			must(t, errors.Join(s.Kill(ctx, p.Name), s.Restart(p.Name)))
+		}
+	}
+	script := func(t *testing.T, s *scene) {
+		ctx := stepContext(t)
+		startWaiting(t, s, names[0])
+		startWaiting(t, s, names[1])
+		must(t, s.RestartMember(names[2]))
+		must(t, s.waitIntact(ctx))
+		must(t, until(ctx, "some writes", func() bool { return s.load.Seen() > 100 }))
+	}
+	runScript(t, trial{kind: mode, prepare: prepare, script: script})
 }

@@ -22,7 +22,7 @@ import (
 var (
 	targets  = flag.String("targets", "split", "comma-separated kinds of cluster")
 	duration = flag.Duration("duration", 25*time.Second, "how long to disturb each cluster")
-	chosen   = flag.String("faults", strings.Join(defaultFaults(), ","), "what is to happen")
+	chosen   = flag.String("faults", "", "comma-separated faults; the default depends on the groups of tests")
 	engines  = flag.String("engine", "", "comma-separated storage engines of the members; default: badger")
 	running  = flag.String("endpoints", "", "comma-separated host:port of a Quartet that runs already, and that somebody else disturbs until this is interrupted")
 	clocks   = flag.Bool("clocks", false, "let the wall clocks of all processes jump; Go's library is compiled for it")
@@ -69,20 +69,24 @@ func TestPromisesUnderFaults(t *testing.T) {
 	case err != nil:
 		t.Logf("networks and disks are not disturbed: %v", err)
 	}
+	names := defaultFaults(tier.Release.Selected())
+	if *chosen != "" {
+		names = strings.Split(*chosen, ",")
+	}
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
-			for _, finding := range run(t, trial{kind: kind, bins: bins, own: own, faults: strings.Split(*chosen, ","), lasts: *duration}) {
+			for _, finding := range run(t, trial{kind: kind, bins: bins, own: own, faults: names, lasts: *duration}) {
 				t.Error(finding)
 			}
 		})
 	}
 }
 
-// defaultFaults returns all faults in the Long tier, and otherwise those that do not need --self-heal, except for
-// power-cut. A power cut soon after a kill or a failed fsync can cause a legitimate rebuild, which that fault reports.
-func defaultFaults() []string {
+// defaultFaults returns the names of the faults. Unless all is set, it omits those that need --self-heal, and power-cut.
+// A power cut soon after a kill or a failed fsync can cause a legitimate rebuild, which that fault reports.
+func defaultFaults(all bool) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(faults)), func(name string) bool {
-		return (needsSelfHeal(name) || name == "power-cut") && !tier.Release.Selected()
+		return (needsSelfHeal(name) || name == "power-cut") && !all
 	})
 }
 
@@ -100,7 +104,8 @@ type trial struct {
 	own       bool // on machines of its own
 	faults    []string
 	lasts     time.Duration
-	members   int // 0 means 3
+	members   int           // 0 means 3
+	pause     time.Duration // between two calls of a client; 0 selects the workload's default
 	// script replaces the random faults, and the load ends when it returns. prepare runs before the load starts.
 	script, prepare func(*testing.T, *scene)
 }
@@ -149,7 +154,7 @@ func run(t *testing.T, trial trial) (findings []string) {
 	}
 	all, cancel := context.WithTimeout(t.Context(), trial.lasts+endWithin)
 	defer cancel()
-	s.load, err = workload.Start(all, workload.Config{Endpoints: s.Endpoints(), Seed: seed})
+	s.load, err = workload.Start(all, workload.Config{Endpoints: s.Endpoints(), Seed: seed, Pause: trial.pause})
 	if err != nil {
 		t.Fatal(err)
 	}
