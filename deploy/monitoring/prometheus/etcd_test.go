@@ -89,6 +89,7 @@ func TestDashboardAndAlertsOfEtcd(t *testing.T) {
 	if testing.Short() || harness.Instrumented {
 		t.Skip("a cluster has the same metrics with -short and with the race detector")
 	}
+	t.Parallel()
 	binaries := harness.NewBinaries(t.TempDir())
 	binaries.Fetch = os.Getenv("CI") == "true"
 	kinds := []harness.Kind{harness.Compact}
@@ -97,6 +98,7 @@ func TestDashboardAndAlertsOfEtcd(t *testing.T) {
 	}
 	for _, kind := range kinds {
 		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			opts := harness.Options{Kind: kind, Binaries: binaries, Args: []string{"--metrics=extensive", "--quota-backend-bytes=1000000000"}}
@@ -206,7 +208,7 @@ func startPrometheus(t *testing.T, endpoints []string) prometheus {
 // until asks until the answer is as it should be.
 func (p prometheus) until(t *testing.T, name, expr string, good func([]float64) bool) {
 	t.Helper()
-	tick := time.NewTicker(100 * time.Millisecond)
+	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
 	for end := time.Now().Add(answerWithin); ; <-tick.C {
 		values, err := p.ask(expr)

@@ -33,6 +33,29 @@ func (s state) served() bool {
 	return s.count == 1 || (s.count == 2 && s.daemon != "member" && s.daemon != "consensusd")
 }
 
+// statesOf returns every state of the daemons.
+func statesOf(daemons ...string) (all []state) {
+	for _, daemon := range daemons {
+		for _, fault := range []string{"dead", "frozen", "full"} {
+			for count := 1; count <= 3 && (fault != "full" || hasDisk(daemon)); count++ {
+				all = append(all, state{daemon, fault, count})
+			}
+		}
+		if daemon == "member" || daemon == "stored" {
+			all = append(all, state{daemon, "nearly full", 1})
+		}
+	}
+	return all
+}
+
+// sampledStates has each fault and each count of every separate daemon.
+var sampledStates = []state{
+	{"consensusd", "full", 1}, {"consensusd", "dead", 2}, {"consensusd", "frozen", 3},
+	{"stored", "frozen", 1}, {"stored", "full", 2}, {"stored", "dead", 3}, {"stored", "nearly full", 1},
+	{"leased", "dead", 1}, {"leased", "dead", 2}, {"leased", "frozen", 3},
+	{"gatewayd", "dead", 1}, {"gatewayd", "frozen", 2}, {"gatewayd", "dead", 3},
+}
+
 // risks are the faults that a flag of a member causes. In each flag, @ is a temporary directory with a certificate that expires soon.
 var risks = map[string]struct{ flags, undo, verdict, severity, alert string }{
 	"quota":       {"--quota-backend-bytes=1000000", "--quota-backend-bytes=0", "Degraded", "ticket", "QuartetSpaceQuota"},
@@ -40,15 +63,37 @@ var risks = map[string]struct{ flags, undo, verdict, severity, alert string }{
 	"certificate": {"--peer-cert-file=@/old.crt --peer-key-file=@/old.key", "--peer-cert-file= --peer-key-file=", "Healthy", "ticket", "QuartetCertificateExpires"},
 }
 
-func TestSignalsOfCompactMembers(t *testing.T) { checkStates(t, "main", "member") }
+func TestSignalsOfCompactMembers(t *testing.T) {
+	tier.Prometheus.Require(t)
+	c := startInNamespaces(t, "main", "member")
+	if c == nil {
+		return
+	}
+	c.checkRisks()
+	for _, s := range statesOf("member") {
+		c.checkState(s)
+	}
+}
 
+// TestSignalsOfSeparateDaemons checks all states only in the group Large, because each takes half a minute.
 func TestSignalsOfSeparateDaemons(t *testing.T) {
-	checkStates(t, "", "consensusd", "stored", "leased", "gatewayd")
+	tier.Prometheus.Require(t)
+	daemons := []string{"consensusd", "stored", "leased", "gatewayd"}
+	c := startInNamespaces(t, "", daemons...)
+	if c == nil {
+		return
+	}
+	for _, s := range statesOf(daemons...) {
+		if tier.Large.Selected() || slices.Contains(sampledStates, s) {
+			c.checkState(s)
+		}
+	}
 }
 
 // TestSignalsOfFencedStores fences one store after the other. The first is a ticket, the second puts the data at
 // risk, and the third stops the cluster.
 func TestSignalsOfFencedStores(t *testing.T) {
+	tier.Prometheus.Require(t)
 	c := startInNamespaces(t, "main", "member")
 	if c == nil {
 		return
@@ -114,11 +159,10 @@ func (c *watched) fence(member string) {
 	must(c.t, c.RestartWith(member, "--scrub-interval=50ms", "--repairs-per-day=0"))
 }
 
-// startInNamespaces runs the test again in namespaces of its own. There it returns a healthy cluster, whose Prometheus also
-// scrapes a second cluster. In the outer process it returns nil, after the inner test has ended.
+// startInNamespaces makes the test parallel, and runs it again in namespaces of its own. There it returns a healthy cluster,
+// whose Prometheus also scrapes a second cluster. In the outer process it returns nil, after the inner test has ended.
 func startInNamespaces(t *testing.T, label string, daemons ...string) *watched {
-	tier.Prometheus.Require(t)
-	tier.Long.Require(t)
+	t.Parallel()
 	binaries := harness.NewBinaries(t.TempDir())
 	env, err := binaries.Environment(t.Context(), []harness.Kind{harness.Compact})
 	must(t, err)
@@ -130,27 +174,6 @@ func startInNamespaces(t *testing.T, label string, daemons ...string) *watched {
 	c := startWatched(t, binaries, label, daemons)
 	c.await("the start", c.green)
 	return c
-}
-
-// checkStates takes one cluster through all states.
-func checkStates(t *testing.T, label string, daemons ...string) {
-	c := startInNamespaces(t, label, daemons...)
-	if c == nil {
-		return
-	}
-	if daemons[0] == "member" {
-		c.checkRisks()
-	}
-	for _, daemon := range daemons {
-		for _, fault := range []string{"dead", "frozen", "full"} {
-			for count := 1; count <= 3 && (fault != "full" || hasDisk(daemon)); count++ {
-				c.checkState(state{daemon, fault, count})
-			}
-		}
-		if daemon == "member" || daemon == "stored" {
-			c.checkState(state{daemon, "nearly full", 1})
-		}
-	}
 }
 
 func hasDisk(daemon string) bool { return daemon != "leased" && daemon != "gatewayd" }
