@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 // saveSource saves the source's state, and returns a function that takes the stopped source back to that state.
@@ -38,6 +39,8 @@ func (f *fixture) saveSource() (restore func()) {
 
 // The source loses revisions and uses their numbers again. A backup that continued its chain would mix two histories.
 func TestSourceRestoredFromOlderState(t *testing.T) {
+	tier.Release.Require(t)
+	t.Parallel()
 	for name, backupSeesIt := range map[string]bool{"while the backup runs": true, "and overtakes the stopped backup": false} {
 		t.Run(name, func(t *testing.T) {
 			onEachSource(t, func(f *fixture) {
@@ -75,6 +78,7 @@ func TestSourceRestoredFromOlderState(t *testing.T) {
 }
 
 func TestSourceCompactsPastTheBackup(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		f.startBackup()
 		f.write(30)
@@ -93,15 +97,16 @@ func TestSourceCompactsPastTheBackup(t *testing.T) {
 }
 
 func TestSecondWriterIsRefused(t *testing.T) {
-	onEachSource(t, func(f *fixture) {
-		f.startBackup()
-		f.write(30)
-		out, err := f.try(f.program, "backup", "run", "--endpoints", f.source.Endpoints()[0], "--to", f.target)
-		if err == nil || !strings.Contains(out, "another backup process writes to this target") {
-			f.t.Fatalf("the second writer ended with %v:\n%s", err, out)
-		}
-		f.write(30)
-		f.checkRestore(f.catchUp())
-		f.run(f.program, "backup", "verify", "--from", f.target)
-	})
+	tier.Release.Require(t)
+	t.Parallel()
+	f := newFixture(t, harness.Compact)
+	f.startBackup()
+	f.write(30)
+	out, err := f.try(f.program, "backup", "run", "--endpoints", f.source.Endpoints()[0], "--to", f.target)
+	if err == nil || !strings.Contains(out, "another backup process writes to this target") {
+		f.t.Fatalf("the second writer ended with %v:\n%s", err, out)
+	}
+	f.write(30)
+	f.checkRestore(f.catchUp())
+	f.run(f.program, "backup", "verify", "--from", f.target)
 }

@@ -28,7 +28,8 @@ import (
 const (
 	testTimeout     = 5 * time.Minute
 	waitTimeout     = time.Minute
-	pollInterval    = 10 * time.Millisecond
+	pollPauseMin    = 10 * time.Millisecond
+	pollPauseMax    = 500 * time.Millisecond
 	electionTimeout = 200 * time.Millisecond
 	backupProcess   = "backup"
 )
@@ -64,14 +65,13 @@ type fixture struct {
 	stored  int64  // a revision that the target is known to hold
 }
 
-// onEachSource runs a test with each kind of source whose group is selected.
+// onEachSource runs a test in parallel with Quartet, etcd 3.4 and etcd 3.7 as the source.
 func onEachSource(t *testing.T, test func(*fixture)) {
+	t.Parallel()
 	for _, kind := range []harness.Kind{harness.Compact, harness.Etcd34, harness.Etcd37} {
 		t.Run(string(kind), func(t *testing.T) {
-			tier.Release.Require(t)
 			if !kind.Quartet() {
 				tier.Etcd.Require(t)
-				tier.Long.Require(t)
 			}
 			t.Parallel()
 			test(newFixture(t, kind))
@@ -169,12 +169,13 @@ func (f *fixture) run(program string, args ...string) string {
 	return out
 }
 
+// waitFor polls a condition less and less often, because many conditions start a program or scrape all metrics.
 func (f *fixture) waitFor(what string, done func() bool) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.ctx, waitTimeout)
 	defer cancel()
-	for !done() {
-		if clock.Sleep(ctx, pollInterval) != nil {
+	for pause := pollPauseMin; !done(); pause = min(2*pause, pollPauseMax) {
+		if clock.Sleep(ctx, pause) != nil {
 			f.t.Fatalf("timed out waiting for %s", what)
 		}
 	}

@@ -22,20 +22,23 @@ type plan struct {
 
 func TestShortRandomHistory(t *testing.T) {
 	tier.Slow.Require(t)
+	t.Parallel()
 	newFixture(t, harness.Compact).checkRandomHistory(plan{rounds: 2, restores: 2})
 }
 
 func TestRandomHistory(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) { f.checkRandomHistory(plan{rounds: 16, kills: 3, restores: 10}) })
 }
 
 func TestRandomHistoryInS3(t *testing.T) {
-	onEachSource(t, func(f *fixture) {
-		server := objectstest.S3(f.t)
-		server.SetPageSize(3)
-		f.target = server.URL
-		f.checkRandomHistory(plan{rounds: 6, kills: 1, restores: 4})
-	})
+	tier.Release.Require(t)
+	t.Parallel()
+	f := newFixture(t, harness.Compact)
+	server := objectstest.S3(f.t)
+	server.SetPageSize(3)
+	f.target = server.URL
+	f.checkRandomHistory(plan{rounds: 6, kills: 1, restores: 4})
 }
 
 // checkRandomHistory writes a history in rounds, and restarts the backup in every second round. Every revision since

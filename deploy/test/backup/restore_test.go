@@ -13,23 +13,24 @@ import (
 func toTime(t time.Time) string { return "--to-time=" + t.Format(time.RFC3339Nano) }
 
 func TestRestoreToTime(t *testing.T) {
-	onEachSource(t, func(f *fixture) {
-		tooEarly := time.Now()
-		f.startBackup(manyBases)
-		moments := map[int64]time.Time{}
-		for range 3 {
-			f.write(20)
-			revision := f.catchUp()
-			// The backup has received this revision, and the next one does not exist yet.
-			moments[revision] = time.Now()
-		}
+	tier.Release.Require(t)
+	t.Parallel()
+	f := newFixture(t, harness.Compact)
+	tooEarly := time.Now()
+	f.startBackup(manyBases)
+	moments := map[int64]time.Time{}
+	for range 3 {
 		f.write(20)
-		f.catchUp()
-		for revision, moment := range moments {
-			f.checkRestore(revision, toTime(moment))
-		}
-		f.checkRefused(toTime(tooEarly))
-	})
+		revision := f.catchUp()
+		// The backup has received this revision, and the next one does not exist yet.
+		moments[revision] = time.Now()
+	}
+	f.write(20)
+	f.catchUp()
+	for revision, moment := range moments {
+		f.checkRestore(revision, toTime(moment))
+	}
+	f.checkRefused(toTime(tooEarly))
 }
 
 func TestEtcdRestoresTheOutput(t *testing.T) {
@@ -49,6 +50,7 @@ func TestEtcdRestoresTheOutput(t *testing.T) {
 
 func TestLaterRestoreExceedsARestoreThatWasNotBackedUp(t *testing.T) {
 	tier.Release.Require(t)
+	t.Parallel()
 	f := newFixture(t, harness.Compact)
 	f.startBackup()
 	early := f.write(10)

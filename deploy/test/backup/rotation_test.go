@@ -25,7 +25,6 @@ type rotation struct {
 }
 
 func newRotation(t *testing.T) *rotation {
-	tier.Release.Require(t)
 	t.Parallel()
 	program, err := binaries.Of(context.Background(), harness.Compact)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -130,6 +129,7 @@ func (r *rotation) reconnect(process string, args ...string) {
 }
 
 func TestRotationOfTheCAWithMembersAndBackup(t *testing.T) {
+	tier.Release.Require(t)
 	r := newRotation(t)
 	ca := r.file("ca.crt")
 	r.start(harness.Options{Kind: harness.Compact, TLS: r.user(r.mount), Args: []string{
@@ -167,6 +167,7 @@ func TestRotationOfTheCAWithMembersAndBackup(t *testing.T) {
 }
 
 func TestRotationOfTheCAWithSeparateDaemons(t *testing.T) {
+	tier.Release.Require(t)
 	r := newRotation(t)
 	// Each process gets the certificate of its role.
 	r.start(harness.Options{Kind: harness.Split, Members: 1, Place: func(process string) harness.Place {

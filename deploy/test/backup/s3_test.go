@@ -14,6 +14,7 @@ import (
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/objects"
 	"github.com/quartet-kv/quartet/deploy/internal/objects/objectstest"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func (f *fixture) bucketObjects(server objectstest.Gateway, suffix string) (found []minio.ObjectInfo) {
@@ -26,6 +27,7 @@ func (f *fixture) bucketObjects(server objectstest.Gateway, suffix string) (foun
 }
 
 func TestVersitygw(t *testing.T) {
+	tier.Release.Require(t)
 	for _, kind := range objectstest.BucketKinds {
 		t.Run(string(kind), func(t *testing.T) {
 			server := objectstest.Versity(t, kind)

@@ -9,11 +9,13 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/proto/gatewaypb"
 	"github.com/quartet-kv/quartet/services/lib/auth"
 )
 
 func TestChangedPasswordIsRestored(t *testing.T) {
+	tier.Release.Require(t)
 	const rootPassword, oldPassword, newPassword = "root-secret", "old-secret", "new-secret"
 	onEachSource(t, func(f *fixture) {
 		f.ok(f.client.UserAdd(f.ctx, "root", rootPassword))
@@ -76,6 +78,7 @@ func (f *fixture) checkExport(notRoot *clientv3.Client) {
 }
 
 func TestSourceWithTLS(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		dir, secure := f.t.TempDir(), "https://"+f.freeAddress()
 		file := func(name string) string { return filepath.Join(dir, name) }

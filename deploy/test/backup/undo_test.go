@@ -15,9 +15,11 @@ import (
 
 	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/keysync"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 func TestUndoCommand(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		f.startBackup()
 		for i := range 140 {
@@ -69,6 +71,7 @@ func TestUndoCommand(t *testing.T) {
 
 // The other cluster has the same ID in most cases, because it replaces the source with the same flags.
 func TestUndoRefusesAnotherCluster(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		f.ok(f.client.Put(f.ctx, "/p/a", "backed up"))
 		f.startBackup()
@@ -113,6 +116,7 @@ func TestUndoRefusesAnotherCluster(t *testing.T) {
 
 // The twin has the backup's ID and revision, and shares all but its last write.
 func TestUndoRefusesATwinCluster(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		fill := func(last string) {
 			client := f.connect(f.source, "", "")
@@ -140,6 +144,7 @@ func TestUndoRefusesATwinCluster(t *testing.T) {
 }
 
 func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		leases := map[string]clientv3.LeaseID{}
 		for key, sharedWith := range map[string]string{"p1": "hidden", "p2": "readable", "p3": "p3"} {
@@ -191,6 +196,7 @@ func TestUndoContinuesPastLeasesThatTheUserMayNotUse(t *testing.T) {
 }
 
 func TestUndoWithConflictsAndLostResponses(t *testing.T) {
+	tier.Release.Require(t)
 	onEachSource(t, func(f *fixture) {
 		config, lose := clientConfig(f.source, "", ""), false
 		config.DialOptions = append(config.DialOptions, grpc.WithChainUnaryInterceptor(
