@@ -21,6 +21,7 @@ import (
 // TestConsole uses every view while the cluster receives keys, enables auth and loses its members.
 func TestConsole(t *testing.T) {
 	tier.Browser.Require(t)
+	t.Parallel()
 	p := newPage(t)
 	cluster := startCluster(p)
 	c, err := cluster.Client(cluster.Endpoints()[0])

@@ -33,6 +33,7 @@ type failure struct {
 // TestEveryReportNamesTheFailedProcess kills and freezes each kind of process of a split cluster.
 func TestEveryReportNamesTheFailedProcess(t *testing.T) {
 	tier.Browser.Require(t)
+	t.Parallel()
 	o := startObserved(t)
 	seePlots(o.page, o.cluster)
 	daemon := func(kind, role string) failure {

@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -143,7 +144,7 @@ func (p *page) sees(element, pattern string) {
 	}
 }
 
-// look saves a screenshot for a phone and for a desktop, and checks that the page fits both widths.
+// look checks that the page fits the widths of a phone and of a desktop. With -artifacts, it saves a screenshot of each.
 func (p *page) look(name string) {
 	p.t.Helper()
 	for _, s := range []struct {
@@ -157,6 +158,8 @@ func (p *page) look(name string) {
 		if width := run(p, chromedp.Evaluate[int64]("document.documentElement.scrollWidth")); width > s.width {
 			p.t.Errorf("%s is %d pixels wide on a %s of %d", name, width, s.name, s.width)
 		}
-		p.must(nil, os.WriteFile(filepath.Join(p.t.ArtifactDir(), name+"-"+s.name+".png"), run(p, chromedp.FullScreenshot(100)), 0o644))
+		if flag.Lookup("test.artifacts").Value.String() == "true" {
+			p.must(nil, os.WriteFile(filepath.Join(p.t.ArtifactDir(), name+"-"+s.name+".png"), run(p, chromedp.FullScreenshot(100)), 0o644))
+		}
 	}
 }

@@ -19,6 +19,7 @@ import (
 // TestPicture follows a split cluster through a killed leader, added gateways, an engine swap and new members.
 func TestPicture(t *testing.T) {
 	tier.Browser.Require(t)
+	t.Parallel()
 	o := &observed{page: newPage(t)}
 	cluster, err := harness.Start(o.ctx, harness.Options{Kind: harness.Split, Gateways: 3, Binaries: harness.NewBinaries(t.TempDir())})
 	o.must(cluster, err)

@@ -29,6 +29,7 @@ const tryAPI = `(async api => {
 
 func TestOtherSitesGetNothing(t *testing.T) {
 	tier.Browser.Require(t)
+	t.Parallel()
 	p := newPage(t)
 	newSite := func() string {
 		site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<p>A site") }))

@@ -37,6 +37,7 @@ type editor struct {
 // TestWrites creates, changes, restores and deletes keys in the browser, and checks each result with a client.
 func TestWrites(t *testing.T) {
 	tier.Browser.Require(t)
+	t.Parallel()
 	e := startEditor(t)
 	e.keepRefreshInPlace()
 	e.createAndChange()
