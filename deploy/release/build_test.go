@@ -15,11 +15,12 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
-// TestRelease builds the release in two clones, which share Go's build cache. Each further platform
-// takes minutes to compile, so only the group Long has them.
+// TestRelease checks the files of a release, installs its Debian package, and requires the same files from a second clone.
+// Each further platform takes minutes to compile, so only the group Large has them.
 func TestRelease(t *testing.T) {
+	tier.Install.Require(t)
 	platforms := "linux/" + runtime.GOARCH
-	if tier.Long.Selected() {
+	if tier.Large.Selected() {
 		platforms = "linux/amd64 linux/arm64 darwin/arm64"
 	}
 	dir := makeRelease(t, "022", platforms)
@@ -46,6 +47,7 @@ func TestRelease(t *testing.T) {
 			contains(t, checked, file.Name()+": OK")
 		}
 	}
+	checkDebianPackage(t, read(t, debianPackage(dir, runtime.GOARCH)))
 	run(t, "diff", "--recursive", dir, makeRelease(t, "077", platforms))
 }
 

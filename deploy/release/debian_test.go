@@ -2,7 +2,6 @@ package release
 
 import (
 	"os"
-	"runtime"
 	"testing"
 
 	"github.com/quartet-kv/quartet/services/lib/version"
@@ -17,9 +16,9 @@ const (
 	etcdUnit    = "/lib/systemd/system/etcd.service"
 )
 
-// TestDebianPackage needs root and the packages etcd-server, etcd-client, iproute2 and systemd.
-func TestDebianPackage(t *testing.T) {
-	deb := read(t, debianPackage(makeRelease(t, "022", "linux/"+runtime.GOARCH), runtime.GOARCH))
+// checkDebianPackage installs a package in sandboxes. It needs root and the packages etcd-server, etcd-client, iproute2
+// and systemd.
+func checkDebianPackage(t *testing.T, deb []byte) {
 	for name, test := range map[string]func(*testing.T, sandbox){"new member": testNewMember, "beside etcd": testBesideEtcd} {
 		t.Run(name, func(t *testing.T) {
 			s := newSandbox(t)

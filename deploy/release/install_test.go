@@ -10,11 +10,13 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 const repository = "github.com/quartet-kv/quartet"
 
 func TestInstallFromClone(t *testing.T) {
+	tier.Install.Require(t)
 	checkout, bin := clone(t), t.TempDir()
 	// A checkout must not need the pinned commit, which does not exist here.
 	run(t, "sed", "-i", "/quartet-kv/s/ v0.0.0-.*/ v0.0.0-20260101000000-0123456789ab/", checkout+"/deploy/cmd/quartet/go.mod")
@@ -23,11 +25,13 @@ func TestInstallFromClone(t *testing.T) {
 }
 
 func TestCommittedPinResolves(t *testing.T) {
+	tier.Install.Require(t)
 	u := newUser(t, clone(t))
 	u.shell(t, t.TempDir(), "go install -n "+repository+"/deploy/cmd/quartet@latest")
 }
 
 func TestInstallWithoutTags(t *testing.T) {
+	tier.Install.Require(t)
 	checkout := clone(t)
 	pinned := run(t, "git", "-C", checkout, "rev-parse", "HEAD")[:12]
 	run(t, "env", "GOPROXY=off", "TZ=Asia/Tokyo", checkout+"/deploy/release/pin.sh")

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
-	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
@@ -34,10 +33,9 @@ func TestChangelogBeginsWithThisRelease(t *testing.T) {
 	}
 }
 
-// clone returns a new clone of the last commit, in which a test can commit and tag. It requires the group Install.
+// clone returns a new clone of the last commit, in which a test can commit and tag.
 func clone(t *testing.T) string {
 	t.Helper()
-	tier.Install.Require(t)
 	dir := t.TempDir()
 	run(t, "git", "clone", "--quiet", "--no-tags", "../..", dir)
 	for key, value := range map[string]string{

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
@@ -13,6 +14,7 @@ import (
 const testRelease = "1.999.0"
 
 func TestInstallLatest(t *testing.T) {
+	tier.Install.Require(t)
 	checkout := prepareRelease(t)
 	state := func() string {
 		return run(t, "git", "-C", checkout, "status", "--porcelain=2", "--branch", "--ignored")
@@ -40,6 +42,7 @@ func TestInstallLatest(t *testing.T) {
 }
 
 func TestTagRefusesAnUnpreparedRelease(t *testing.T) {
+	tier.Install.Require(t)
 	for name, c := range map[string]struct{ script, want string }{
 		"uncommitted change": {"echo >>README.md", "uncommitted changes"},
 		"unreleased changes": {"sed -i '1i ## Unreleased' CHANGELOG.md && git commit -qam change", "CHANGELOG.md begins with"},
