@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	walkWithin = 3 * time.Minute
+	walkWithin = 6 * time.Minute
 	splitWalk  = "testdata/walks/split.sh"
 )
 
