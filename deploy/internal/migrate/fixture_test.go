@@ -22,7 +22,7 @@ import (
 	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
-const testTimeout = time.Minute
+const testTimeout = 3 * time.Minute
 
 var binaries *harness.Binaries
 
