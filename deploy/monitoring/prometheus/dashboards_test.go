@@ -42,6 +42,7 @@ func (c dashboardChoice) expand(query string) string {
 // metric names of its own. Each panel must return what its query returns on the lone copy without the variables.
 func TestDashboardsShowOneCluster(t *testing.T) {
 	tier.Prometheus.Require(t)
+	t.Parallel()
 	promtool, err := exec.LookPath("promtool")
 	if err != nil && os.Getenv("CI") != "true" {
 		t.Skip("promtool (Debian's prometheus) is not installed")

@@ -55,6 +55,7 @@ func checkExpressions(t *testing.T, kind harness.Kind, there map[string]bool) {
 
 func TestAlertsFire(t *testing.T) {
 	tier.Prometheus.Require(t)
+	t.Parallel()
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {
 		if os.Getenv("CI") == "true" {
