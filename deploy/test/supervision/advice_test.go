@@ -17,7 +17,7 @@ import (
 func (s *server) remedy(flag string) (option, variable string) {
 	s.t.Helper()
 	s.waitForOutput(flag)
-	output := read(s.t, s.output)
+	output := s.Output()
 	match := regexp.MustCompile(`(` + flag + `\S+) \(or ([A-Z_]+=\S+)\)`).FindStringSubmatch(output)
 	if match == nil {
 		s.t.Fatalf("no remedy has %s and its variable:\n%s", flag, output)
@@ -50,6 +50,7 @@ func peerAddress(flags []string) string {
 }
 
 func TestAdviceAboutWebPagesAdmitsThem(t *testing.T) {
+	t.Parallel()
 	const refused, admitted = "[200 403 421 421 421 200]", "[200 200 200 200 421 200]"
 	first := freePorts(t, 2)
 	client, console := ports.Loopback(first), ports.Loopback(first+1)
@@ -93,6 +94,7 @@ func TestAdviceAboutWebPagesAdmitsThem(t *testing.T) {
 
 // As in etcd, the member ignores these flags and their variables beside a file.
 func TestAdviceAboutWebPagesNamesTheKeysOfAMembersFile(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	first := freePorts(t, 2)
 	client := ports.Loopback(first)
@@ -109,7 +111,7 @@ func TestAdviceAboutWebPagesNamesTheKeysOfAMembersFile(t *testing.T) {
 			t.Errorf("with %q: got %s, want %s", keys, got, want)
 		}
 		stop(s)
-		return read(t, s.output)
+		return s.Output()
 	}
 	var keys string
 	for _, advice := range regexp.MustCompile(`set (\S+: '\S+') in member.yaml`).FindAllStringSubmatch(try("cors: https://old.example", "200 403 421"), -1) {

@@ -11,11 +11,12 @@ import (
 )
 
 func TestMemberStartsOnStaleSocketsAndIncompleteCertificates(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	argv := member(members(t, 1, "https")[0], "--data-dir=data", "--auto-tls", "--peer-auto-tls", "--listen-metrics-urls=unix://localhost:1")
 	s := start(t, dir, argv...)
 	s.expect("READY=1")
-	s.kill()
+	s.Kill()
 	_, err := os.Lstat(filepath.Join(dir, "localhost:1"))
 	must(t, err)
 	must(t, os.Truncate(filepath.Join(dir, "data/fixtures/client/key.pem"), 0))
@@ -29,6 +30,7 @@ func TestMemberStartsOnStaleSocketsAndIncompleteCertificates(t *testing.T) {
 }
 
 func TestSplitStartsWithoutItsTableAndWithAnIncompleteCA(t *testing.T) {
+	t.Parallel()
 	dir, argv := t.TempDir(), up(t, "--split", "--tls", "--members=1")
 	s := start(t, dir, argv...)
 	s.expect("READY=1")
@@ -42,19 +44,24 @@ func TestSplitStartsWithoutItsTableAndWithAnIncompleteCA(t *testing.T) {
 
 func TestKillDuringFirstStart(t *testing.T) {
 	tier.Release.Require(t)
+	t.Parallel()
 	for name, argv := range map[string][]string{
 		"member":     member(members(t, 1, "https")[0], "--auto-tls", "--peer-auto-tls", "--listen-metrics-urls=unix://localhost:1"),
 		"up":         up(t),
 		"up --split": up(t, "--split", "--tls", "--members=1"),
 	} {
 		t.Run(name, func(t *testing.T) {
-			// The delays are the moments of the crashes. Each directory sees several, each later than the last.
+			t.Parallel()
+			// The delays are the moments of the crashes. Each directory sees several, each later than the last, until
+			// a start is complete. So the crashes cover the whole start on a busy machine, too.
 			for offset := range 8 {
 				dir := t.TempDir()
-				for delay := time.Duration(10+offset) * time.Millisecond; delay < 300*time.Millisecond; delay += delay / 4 {
+				ready := false
+				for delay := time.Duration(10+offset) * time.Millisecond; !ready && delay < patience/10; delay += delay / 4 {
 					s := start(t, dir, argv...)
-					time.Sleep(delay)
-					s.kill()
+					message, _ := s.next(time.Now().Add(delay)) // the error is the end of the delay
+					s.Kill()
+					ready = message == "READY=1"
 				}
 				s := start(t, dir, argv...)
 				s.expect("READY=1")

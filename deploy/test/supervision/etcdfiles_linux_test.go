@@ -5,29 +5,24 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
 	"go.etcd.io/etcd/etcdutl/v3/snapshot"
 	"go.uber.org/zap"
-	"golang.org/x/sys/unix"
 
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 	"github.com/quartet-kv/quartet/services/lib/datadir"
 )
 
-// obeyFileModes makes file modes apply to the processes that the calling goroutine starts, even if it runs as root.
-func obeyFileModes(t *testing.T) {
+// startUnprivileged starts a process to which file modes apply, even if the test runs as root.
+func startUnprivileged(t *testing.T, dir string, argv ...string) *server {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		return
+	if os.Geteuid() == 0 {
+		argv = append([]string{"setpriv", "--bounding-set=-dac_override,-dac_read_search"}, argv...)
 	}
-	runtime.LockOSThread() // never unlocked, so the changed thread ends with the goroutine
-	for _, capability := range []uintptr{unix.CAP_DAC_OVERRIDE, unix.CAP_DAC_READ_SEARCH} {
-		must(t, unix.Prctl(unix.PR_CAPBSET_DROP, capability, 0, 0, 0))
-	}
+	return start(t, dir, argv...)
 }
 
 // restrict sets the mode of a path until undo is called or the test ends.
@@ -48,12 +43,11 @@ type restorable struct {
 
 func newRestorable(t *testing.T, more ...string) *restorable {
 	t.Helper()
-	obeyFileModes(t)
 	r := &restorable{t: t, dir: t.TempDir(), flags: append(members(t, 1, "http")[0], more...)}
 	r.data = filepath.Join(r.dir, "m0.etcd")
 	s := r.serve("")
 	r.put("saved")
-	must(t, start(t, r.dir, program, "snapshot", "save", "saved.db", "--endpoints="+clientURL(r.flags)).cmd.Wait())
+	must(t, start(t, r.dir, program, "snapshot", "save", "saved.db", "--endpoints="+clientURL(r.flags)).Wait(t.Context()))
 	r.put("later")
 	stop(s)
 	return r
@@ -121,7 +115,7 @@ func (r *restorable) put(value string) {
 // serve starts the member, and checks the value of its key.
 func (r *restorable) serve(want string) *server {
 	r.t.Helper()
-	s := start(r.t, r.dir, member(r.flags)...)
+	s := startUnprivileged(r.t, r.dir, member(r.flags)...)
 	s.expect("READY=1")
 	ctx, client := connect(r.t, r.flags)
 	response, err := client.Get(ctx, "key")
@@ -140,13 +134,10 @@ func (r *restorable) serve(want string) *server {
 func (r *restorable) wantRefusal(path string) {
 	r.t.Helper()
 	for _, more := range [][]string{{"--print-config"}, nil} {
-		s := start(r.t, r.dir, member(r.flags, more...)...)
+		s := startUnprivileged(r.t, r.dir, member(r.flags, more...)...)
 		s.waitForOutput("change their owner")
-		err := s.cmd.Wait()
-		out := read(r.t, s.output)
-		if err == nil || !strings.Contains(out, filepath.Join("m0.etcd", path)) {
-			r.t.Fatalf("%v: the member exited with %v:\n%s", more, err, out)
-		}
+		s.waitForOutput(filepath.Join("m0.etcd", path))
+		s.expectFailure()
 	}
 }
 
@@ -221,7 +212,7 @@ func TestWipedMemberBesideUnreadableFilesFormsNoEmptyCluster(t *testing.T) {
 	r.wipe()
 	restrict(t, r.path("member"), 0)
 	r.wantRefusal("member")
-	start(t, r.dir, member(r.flags, "--self-heal")...).waitForOutput("holds etcd's data without the writes since the import")
+	startUnprivileged(t, r.dir, member(r.flags, "--self-heal")...).waitForOutput("holds etcd's data without the writes since the import")
 }
 
 func TestUnreadableDirectoriesOfOthersPreventNoStart(t *testing.T) {
@@ -235,7 +226,6 @@ func TestUnreadableDirectoriesOfOthersPreventNoStart(t *testing.T) {
 		"separate daemons": {program, "up", "--split", "--members=1", "--data-dir=data", client()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			obeyFileModes(t)
 			dir := t.TempDir()
 			for _, volume := range []string{"data", "wal", "backups"} {
 				must(t, os.MkdirAll(filepath.Join(dir, volume, "lost+found"), 0o700))
@@ -243,7 +233,7 @@ func TestUnreadableDirectoriesOfOthersPreventNoStart(t *testing.T) {
 			}
 			restrict(t, dir, 0o100)
 			for range 2 {
-				s := start(t, dir, argv...)
+				s := startUnprivileged(t, dir, argv...)
 				s.expect("READY=1")
 				stop(s)
 			}
@@ -268,7 +258,7 @@ func TestLaterStartMovesEtcdsFilesAside(t *testing.T) {
 			stop(r.serve("later"))
 			r.wipe()
 			must(t, os.RemoveAll(filepath.Join(r.dir, "wal")))
-			start(t, r.dir, member(r.flags)...).waitForOutput("holds etcd's data without the writes since the import")
+			startUnprivileged(t, r.dir, member(r.flags)...).waitForOutput("holds etcd's data without the writes since the import")
 		})
 	}
 }

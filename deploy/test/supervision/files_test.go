@@ -77,7 +77,7 @@ func (s site) succeed(line string) string {
 func (s site) expectWords(line string, words ...string) {
 	s.t.Helper()
 	process := s.start(line)
-	defer process.kill()
+	defer process.Kill()
 	for _, word := range words {
 		process.waitForOutput(word)
 	}
@@ -124,7 +124,7 @@ func TestEveryFileFlagReadsOrNamesItsFile(t *testing.T) {
 		}
 		process := s.start(c.line)
 		process.waitForOutput(c.success)
-		output := read(t, process.output)
+		output := process.Output()
 		if strings.Contains(output, "effect") {
 			t.Errorf("%s:\n%s", c.line, output)
 		}

@@ -187,7 +187,7 @@ func (c *growing) startHeld(m *joiner) {
 	c.start(m)
 	c.retry("the copy stalls", m, func(context.Context, *clientv3.Client) error {
 		if c.links.stalled.Load() == before {
-			return fmt.Errorf("the member's output is:\n%s", read(c.t, m.output))
+			return fmt.Errorf("the member's output is:\n%s", m.Output())
 		}
 		return nil
 	})
@@ -216,7 +216,7 @@ func (c *growing) retry(what string, m *joiner, call func(context.Context, *clie
 
 func (c *growing) signal(signal syscall.Signal, members ...*joiner) {
 	for _, m := range members {
-		must(c.t, m.cmd.Process.Signal(signal))
+		must(c.t, m.Signal(signal))
 	}
 }
 
@@ -326,19 +326,19 @@ func readStages(t *testing.T, etcd bool) map[string][]string {
 }
 
 func TestChecksDuringAMembersLife(t *testing.T) {
+	tier.Slow.Require(t)
 	t.Parallel()
-	t.Run("quartet", func(t *testing.T) {
-		tier.Slow.Require(t)
-		walkThroughLife(t, readStages(t, false), program, "member")
-	})
-	t.Run("etcd", func(t *testing.T) {
-		tier.Etcd.Require(t)
-		binaries := harness.NewBinaries(t.TempDir())
-		binaries.Fetch = true
-		etcd, err := binaries.Of(t.Context(), harness.Etcd37)
-		must(t, err)
-		walkThroughLife(t, readStages(t, true), etcd)
-	})
+	walkThroughLife(t, readStages(t, false), program, "member")
+}
+
+func TestChecksDuringAnEtcdMembersLife(t *testing.T) {
+	tier.Etcd.Require(t)
+	t.Parallel()
+	binaries := harness.NewBinaries(t.TempDir())
+	binaries.Fetch = true
+	etcd, err := binaries.Of(t.Context(), harness.Etcd37)
+	must(t, err)
+	walkThroughLife(t, readStages(t, true), etcd)
 }
 
 // walkThroughLife grows a cluster by a learner and by a voter, and compares each stage with its row.
@@ -368,7 +368,7 @@ func walkThroughLife(t *testing.T, rows map[string][]string, command ...string) 
 	reach("added, not started", voter)
 	c.startHeld(voter)
 	reach("copying", voter)
-	voter.kill()
+	voter.Kill()
 	c.startHeld(voter)
 	reach("restarted while copying", voter)
 	c.links.held.Store(false)
@@ -421,8 +421,8 @@ func TestNewVoterWithAuthWaitsForItsVote(t *testing.T) {
 		client.Close()
 		t.Error("the member accepts a login before its vote")
 	}
-	if strings.Contains(read(t, m.output), "SERVING") || strings.Contains(read(t, m.output), "ready to serve") {
-		t.Errorf("the member logs a line for start scripts before its vote:\n%s", read(t, m.output))
+	if strings.Contains(m.Output(), "SERVING") || strings.Contains(m.Output(), "ready to serve") {
+		t.Errorf("the member logs a line for start scripts before its vote:\n%s", m.Output())
 	}
 	c.links.held.Store(false)
 	m.expect("READY=1")
@@ -446,7 +446,7 @@ func TestHealingMemberServesButIsNotReady(t *testing.T) {
 		c.start(m)
 		m.expect("READY=1")
 	}
-	m.kill()
+	m.Kill()
 	must(t, os.RemoveAll(filepath.Join(c.dir, m.name)))
 	c.write(transferValues)
 	c.startHeld(m)
@@ -493,8 +493,8 @@ func TestSelfHealingConsensusdWithoutALeaderIsNotReady(t *testing.T) {
 	second := c.plan("existing")
 	c.start(second)
 	second.expect("READY=1")
-	first.kill()
-	second.kill()
+	first.Kill()
+	second.Kill()
 	for _, dir := range []string{"empty", filepath.Join(second.name, "consensus")} {
 		s := start(t, c.dir, program, "consensusd", "--listen="+ports.Loopback(freePorts(t, 1)), "--self-heal", "--name=m1", "--data-dir="+dir,
 			"--member=name=m0,peer="+first.peerURL, "--member=name=m1,peer="+second.peerURL)
@@ -523,7 +523,7 @@ func TestGatewayOfAFailedMemberLetsItsStartTimeOut(t *testing.T) {
 	start(t, c.dir, program, "stored", "--listen="+store, "--data-dir=store",
 		"--member-consensus="+listen+","+strings.TrimPrefix(seed, "http://"))
 	consensusd.expect("READY=1")
-	consensusd.kill()
+	consensusd.Kill()
 
 	bound := &joiner{endpoint: "http://" + ports.Loopback(port+2)}
 	bound.server = start(t, c.dir, program, "gatewayd", "--client-listen="+bound.endpoint, "--consensus="+seed, "--member=m2")

@@ -19,23 +19,23 @@ func isSlowSuccess(r record) bool {
 }
 
 func TestNormalLifecycleNotifiesAndLogsNoWarning(t *testing.T) {
-	cluster := func(t *testing.T, n int) (all [][]string) {
-		for _, flags := range members(t, n, "http") {
-			all = append(all, member(flags, "--data-dir="+t.TempDir(), "--snapshot-count=5")) // the last flag has no effect
-		}
-		return all
-	}
-	t.Run("one member", func(t *testing.T) { runQuietly(t, 0, cluster(t, 1)...) })
-	t.Run("three members", func(t *testing.T) {
-		tier.Release.Require(t)
-		runQuietly(t, 0, cluster(t, 3)...)
-	})
+	t.Run("one member", func(t *testing.T) { runQuietly(t, 0, memberCommands(t, 1)...) })
 	t.Run("up", func(t *testing.T) { runQuietly(t, 0, up(t)) })
 	t.Run("up --split with one member", func(t *testing.T) { runQuietly(t, 5, up(t, "--split", "--members=1")) })
-	t.Run("up --split", func(t *testing.T) {
-		tier.Release.Require(t)
-		runQuietly(t, 13, up(t, "--split"))
-	})
+}
+
+func TestNormalLifecycleOfThreeMembersLogsNoWarning(t *testing.T) {
+	tier.Release.Require(t)
+	t.Run("members", func(t *testing.T) { runQuietly(t, 0, memberCommands(t, 3)...) })
+	t.Run("up --split", func(t *testing.T) { runQuietly(t, 13, up(t, "--split")) })
+}
+
+// memberCommands returns the command lines of a new cluster.
+func memberCommands(t *testing.T, n int) (all [][]string) {
+	for _, flags := range members(t, n, "http") {
+		all = append(all, member(flags, "--data-dir="+t.TempDir(), "--snapshot-count=5")) // the last flag has no effect
+	}
+	return all
 }
 
 // runQuietly starts and stops the commands twice, and fails on each warning that is not about a slow, successful request.
@@ -53,26 +53,30 @@ func runQuietly(t *testing.T, children int, commands ...[]string) {
 		}
 		stop(servers...)
 		for _, s := range servers {
-			if !slices.ContainsFunc(records(t, s.output), isReady) {
-				t.Errorf("no ready message in:\n%s", read(t, s.output))
+			if !slices.ContainsFunc(records(t, s.Output()), isReady) {
+				t.Errorf("no ready message in:\n%s", s.Output())
 			}
-			logs = append(logs, s.output)
+			logs = append(logs, s.Output())
 		}
 	}
 	more, err := filepath.Glob(filepath.Join(dir, "data", "logs", "*.log"))
 	if err != nil || len(more) != children {
 		t.Fatalf("got the logs %q (%v), want %d", more, err, children)
 	}
-	for _, path := range append(logs, more...) {
-		for _, r := range records(t, path) {
+	for _, path := range more {
+		logs = append(logs, read(t, path))
+	}
+	for _, log := range logs {
+		for _, r := range records(t, log) {
 			if r.Level != "info" && !isSlowSuccess(r) {
-				t.Errorf("%s: %s", filepath.Base(path), r.line)
+				t.Error(r.line)
 			}
 		}
 	}
 }
 
 func TestDaemonsNotify(t *testing.T) {
+	t.Parallel()
 	dir, first := t.TempDir(), freePorts(t, 5)
 	consensus, store, lease := ports.Loopback(first), ports.Loopback(first+1), ports.Loopback(first+2)
 	var servers []*server
@@ -91,38 +95,40 @@ func TestDaemonsNotify(t *testing.T) {
 }
 
 func TestMemberWithoutQuorumIsNotReady(t *testing.T) {
+	t.Parallel()
 	s := start(t, t.TempDir(), member(members(t, 3, "http")[0])...)
 	s.waitForOutput("msg=serving")
 	stop(s) // fails if READY=1 precedes STOPPING=1
 }
 
 func TestProgramNamedEtcdLogsJSON(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	link := filepath.Join(dir, "etcd")
 	must(t, os.Symlink(program, link))
 	s := start(t, dir, append([]string{link}, append(members(t, 1, "http")[0], "--log-level=DEBUG", "--log-outputs=stderr")...)...)
 	s.expect("READY=1")
 	stop(s)
-	if !slices.ContainsFunc(records(t, s.output), func(r record) bool { return r.Level == "debug" }) {
-		t.Errorf("no debug record in:\n%s", read(t, s.output))
+	if !slices.ContainsFunc(records(t, s.Output()), func(r record) bool { return r.Level == "debug" }) {
+		t.Errorf("no debug record in:\n%s", s.Output())
 	}
 }
 
 func TestFinalErrorOfMemberIsInEveryOutput(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	start(t, dir, member(members(t, 1, "http")[0])...).expect("READY=1")
 	second := start(t, dir, member(members(t, 1, "http")[0], "--log-level=fatal", "--log-outputs=stdout,server.log")...)
-	if second.cmd.Wait() == nil {
-		t.Fatal("a second member ran on the same data directory")
-	}
-	for _, path := range []string{second.output, filepath.Join(dir, "server.log")} {
-		if all := records(t, path); len(all) != 1 || all[0].Level != "fatal" || all[0].Error == "" {
-			t.Errorf("%s holds %+v", path, all)
+	second.expectFailure() // the first member has locked the data directory
+	for name, log := range map[string]string{"stdout": second.Output(), "server.log": read(t, filepath.Join(dir, "server.log"))} {
+		if all := records(t, log); len(all) != 1 || all[0].Level != "fatal" || all[0].Error == "" {
+			t.Errorf("%s holds %+v", name, all)
 		}
 	}
 }
 
 func TestFinalErrorIsLogged(t *testing.T) {
+	t.Parallel()
 	for _, argv := range [][]string{
 		{program, "stored", "--log-format=json", "--member-consensus=unix:absent"},
 		up(t, "--log-format=json"),
@@ -130,10 +136,8 @@ func TestFinalErrorIsLogged(t *testing.T) {
 		dir := t.TempDir()
 		must(t, os.WriteFile(filepath.Join(dir, "file"), nil, 0o600))
 		s := start(t, dir, append(argv, "--log-level=fatal", "--data-dir=file/data")...)
-		if s.cmd.Wait() == nil {
-			t.Fatalf("%q succeeded", argv)
-		}
-		if all := records(t, s.output); len(all) != 1 || all[0].Level != "fatal" || !strings.Contains(all[0].Error, "not a directory") {
+		s.expectFailure()
+		if all := records(t, s.Output()); len(all) != 1 || all[0].Level != "fatal" || !strings.Contains(all[0].Error, "not a directory") {
 			t.Errorf("%q logged %+v", argv, all)
 		}
 	}

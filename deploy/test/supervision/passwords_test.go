@@ -96,7 +96,7 @@ func TestTargetsOfGRPCHaveNoPassword(t *testing.T) {
 		server.waitForOutput(s.words.Replace("@" + host + `\""`))
 	}
 	stop(server)
-	if log := read(t, server.output); strings.Contains(log, secret) {
+	if log := server.Output(); strings.Contains(log, secret) {
 		t.Error(log)
 	}
 }

@@ -143,6 +143,7 @@ func (m *guardedMember) requireClosed() {
 }
 
 func TestPeerPortOfALoneMemberFollowsAuth(t *testing.T) {
+	t.Parallel()
 	m := newMembers(t, 1)[0]
 	m.start()
 	m.expect("READY=1")
@@ -183,7 +184,7 @@ func TestPeerPortOfALoneMemberFollowsAuth(t *testing.T) {
 	}
 	gateway.waitForOutput(allowPeers)
 
-	m.kill()
+	m.Kill()
 	m.start()
 	m.requireClosed()
 	m.expect("READY=1")
@@ -198,16 +199,17 @@ func TestPeerPortOfALoneMemberFollowsAuth(t *testing.T) {
 }
 
 func TestAdviceAboutThePeerPortAdmitsAGateway(t *testing.T) {
+	t.Parallel()
 	m := newMembers(t, 1, "--root-password-file=password")[0]
 	m.start()
 	m.requireClosed()
 	gateway := start(t, m.dir, program, "gatewayd", "--client-listen="+ports.Loopback(freePorts(t, 1)), "--consensus="+peerAddress(m.flags))
 	option, variable := gateway.remedy(allowPeers)
 	m.waitForOutput(option)
-	m.kill()
+	m.Kill()
 	m.server = start(t, m.dir, inShell(variable, member(m.flags), "")...)
 	gateway.expect("READY=1")
-	m.kill()
+	m.Kill()
 	m.start(option)
 	await(t, func() error {
 		return call(patient(t), m.peerPort(), storepb.Store_Snapshot_FullMethodName, &emptypb.Empty{})
@@ -215,6 +217,7 @@ func TestAdviceAboutThePeerPortAdmitsAGateway(t *testing.T) {
 }
 
 func TestLoneMemberWithAuthGrowsAndShrinks(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		learner bool
 		// asked is the member whose client port gets the removal.
@@ -251,12 +254,12 @@ func TestLoneMemberWithAuthGrowsAndShrinks(t *testing.T) {
 				return err
 			})
 			all[c.removed].expect("STOPPING=1")
-			must(t, all[c.removed].cmd.Wait())
+			must(t, all[c.removed].Wait(t.Context()))
 			left := all[1-c.removed]
 			left.requireClosed()
 			_, err = left.root().Put(ctx, "k", "v")
 			must(t, err)
-			left.kill()
+			left.Kill()
 			left.start()
 			left.requireClosed()
 		})
@@ -264,6 +267,7 @@ func TestLoneMemberWithAuthGrowsAndShrinks(t *testing.T) {
 }
 
 func TestRemovedMemberLearnsThatFromAClosedPort(t *testing.T) {
+	t.Parallel()
 	all := newMembers(t, 2, "--root-password-file=password")
 	all[0].startAlone()
 	all[0].expect("READY=1")
@@ -272,15 +276,16 @@ func TestRemovedMemberLearnsThatFromAClosedPort(t *testing.T) {
 	must(t, err)
 	all[1].start("--initial-cluster-state=existing")
 	all[1].expect("READY=1")
-	all[1].kill()
+	all[1].Kill()
 	_, err = root.MemberRemove(ctx, added.Member.ID)
 	must(t, err)
 	all[1].start("--initial-cluster-state=existing")
 	all[1].waitForOutput("removed")
-	must(t, all[1].cmd.Wait())
+	must(t, all[1].Wait(t.Context()))
 }
 
 func TestListedMembersRejoinAfterAForcedRecovery(t *testing.T) {
+	t.Parallel()
 	all := newMembers(t, 2, "--root-password-file=password", "--self-heal")
 	for _, m := range all {
 		m.start()

@@ -35,8 +35,8 @@ func TestPlaceholderFollowsTheData(t *testing.T) {
 	}
 
 	s := serve("--self-heal")
-	must(t, start(t, dir, program, "snapshot", "save", "saved.db", "--endpoints="+clientURL(flags)).cmd.Wait())
-	s.kill()
+	must(t, start(t, dir, program, "snapshot", "save", "saved.db", "--endpoints="+clientURL(flags)).Wait(t.Context()))
+	s.Kill()
 	want(true, "after the first start")
 	if _, err := snapshot.NewV3(zap.NewNop()).Status(db); err == nil {
 		t.Error("etcdutl takes the placeholder for a database")
@@ -48,7 +48,7 @@ func TestPlaceholderFollowsTheData(t *testing.T) {
 		t.Helper()
 		s := start(t, dir, member(flags, more...)...)
 		s.waitForOutput(want)
-		s.kill()
+		s.Kill()
 	}
 	whole, copied := filepath.Join(dir, "whole"), filepath.Join(dir, "member")
 	must(t, os.Rename(data, whole))
@@ -76,7 +76,7 @@ func TestPlaceholderFollowsTheData(t *testing.T) {
 
 	remove("consensus", "store", "etcd-import.json")
 	for range 2 { // beside a placeholder, and then in a new directory
-		must(t, start(t, dir, program, "snapshot", "restore", "saved.db", "--data-dir="+data).cmd.Wait())
+		must(t, start(t, dir, program, "snapshot", "restore", "saved.db", "--data-dir="+data).Wait(t.Context()))
 		want(true, "after a restore")
 		remove(".")
 	}
@@ -115,18 +115,18 @@ func TestCopyOfTheSameRun(t *testing.T) {
 			s := start(t, dir, command...)
 			s.expect("READY=1")
 			shell(c.whileRunning)
-			s.kill()
+			s.Kill()
 			shell(c.afterKill)
 			if c.refused {
 				s = start(t, dir, command...)
 				s.waitForOutput("m0.etcd/member away")
-				s.kill()
+				s.Kill()
 				shell("mv m0.etcd/member away")
 			}
 			for range 2 { // the second start sees the records of the first
 				s = start(t, dir, command...)
 				s.expect("READY=1")
-				s.kill()
+				s.Kill()
 			}
 			shell("grep placeholder m0.etcd/member/snap/db")
 		})

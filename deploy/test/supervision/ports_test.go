@@ -60,7 +60,7 @@ func TestSplitClosesItsPortsByDefaultAndKeepsItsData(t *testing.T) {
 		if got := s.succeed("quartet keys export --endpoints=ADDR0"); !strings.Contains(got, "hunter2") {
 			t.Errorf("with the flags %q, the keys are %q", step.flags, got)
 		}
-		cluster.kill()
+		cluster.Kill()
 	}
 	if log := s.read("data/logs/stored-1.log"); !strings.Contains(log, "--tls-cert") {
 		t.Errorf("the refusal of a caller without TLS names no flag:\n%s", log)

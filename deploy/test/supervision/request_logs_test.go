@@ -35,7 +35,7 @@ func TestRequestLogsNameTheCallerAndSurviveAKill(t *testing.T) {
 	must(t, refused.Body.Close())
 	_, err = c.MemberAddAsLearner(ctx, []string{"http://127.0.0.1:1"})
 	must(t, err)
-	p.servers[0].kill()
+	p.servers[0].Kill()
 
 	const client = `"client":"127\.0\.0\.1:\d+",`
 	const root = client + `"user":"root","method":`
@@ -46,7 +46,7 @@ func TestRequestLogsNameTheCallerAndSurviveAKill(t *testing.T) {
 		root+`"Txn".*"key":"lock/`,
 		client+`"user":"","method":"Put","result":"failed".*"key":"json"`,
 		root+`"MemberAdd","result":"ok","member":"\w+","peer_urls"`)
-	expectLog(t, read(t, p.servers[0].output), "secret",
+	expectLog(t, p.servers[0].Output(), "secret",
 		`request stats.*Authenticate`,
 		`took too long.*KV/Put.*remote\W+127\.0\.0\.1:\d+\W+user\W+root.*request_bytes\W+13\b.*commit`,
 		`took too long.*KV/Range.*key\W+unwritten\W+range_end\W+unwritteo.*read_index`)

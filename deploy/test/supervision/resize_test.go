@@ -49,7 +49,7 @@ func (p *pods) setPassword(text string) {
 func (p *pods) start(first, last int, flags ...string) {
 	for i := first; i <= last; i++ {
 		if p.servers[i] != nil {
-			p.servers[i].kill()
+			p.servers[i].Kill()
 		}
 		p.servers[i] = start(p.t, p.dir, member(slices.Concat(p.flags[i], flags), "--self-heal", "--bcrypt-cost=4")...)
 	}
@@ -92,7 +92,7 @@ func (p *pods) expectAnonymousRead(i int, want error) {
 	p.t.Helper()
 	ctx, c := p.client(i, "")
 	if _, err := c.Get(ctx, "k", clientv3.WithSerializable()); !errors.Is(err, want) {
-		p.t.Fatalf("got %v, want %v; output:\n%s", err, want, read(p.t, p.servers[i].output))
+		p.t.Fatalf("got %v, want %v; output:\n%s", err, want, p.servers[i].Output())
 	}
 }
 
@@ -105,7 +105,7 @@ func TestShrinkAndGrowWithKeptDirectories(t *testing.T) {
 	p.start(2, 2, withPassword, "--rejoin-token=a", "--leader-priority=1")
 	p.retain("m0 m1 m2 m3 m4 m5", true, done)
 	p.retain("m0 --user=root:wrong", false, "authentication failed")
-	p.servers[4].kill()
+	p.servers[4].Kill()
 	p.retain("m0 m4 --timeout=8s", false, "is not a healthy voter")
 	p.retain("m0 m1 m2", true, done)
 	p.servers[3].waitForOutput(removed)
@@ -151,14 +151,14 @@ func TestRootPasswordActsOnce(t *testing.T) {
 	p.expectAnonymousRead(0, rpctypes.ErrUserEmpty)
 	p.awaitReady(0, 2)
 	ctx, c := p.client(0, "secret")
-	p.servers[2].kill()
+	p.servers[2].Kill()
 	for range 2 { // m0 must sync these entries, and with them the commit index of the earlier ones
 		_, err := c.Put(ctx, "k", "v")
 		must(t, err)
 	}
 
 	p.setPassword("other")
-	p.servers[1].kill()
+	p.servers[1].Kill()
 	p.start(0, 0, withPassword)
 	p.expectAnonymousRead(0, rpctypes.ErrUserEmpty)
 	p.retain("m0 m1 m2", true, "no members other than")
@@ -186,7 +186,7 @@ func TestRootPasswordOnAnExistingCluster(t *testing.T) {
 	ctx, c := p.client(0, "")
 	_, err := c.UserAdd(ctx, "root", "earlier")
 	must(t, err)
-	p.servers[1].kill()
+	p.servers[1].Kill()
 	p.start(0, 0, withPassword)
 	p.servers[0].waitForOutput("enabling auth failed")
 	if out, err := exec.Command(program, "status", "--endpoints="+p.endpoints[0]).CombinedOutput(); err == nil || !strings.Contains(string(out), "--root-password-file") {

@@ -55,8 +55,8 @@ func TestStoppedMemberKeepsItsClientURLs(t *testing.T) {
 	again := startReady(t, dir, all[2:], "--advertise-client-urls="+moved)
 	waitRecorded(t, all[0], moved)
 	stop(again...)
-	servers[0].kill()
-	servers[1].kill()
+	servers[0].Kill()
+	servers[1].Kill()
 	startReady(t, dir, all[:2])
 	ctx, client := connect(t, all[0])
 	list, err := client.MemberList(ctx)
@@ -94,7 +94,7 @@ func TestGRPCHealthOfAMemberOutlastsTheQuorum(t *testing.T) {
 	dir, all := t.TempDir(), members(t, 2, "http")
 	servers := startReady(t, dir, all, "--heartbeat-interval=30", "--election-timeout=300")
 	servers[0].waitForOutput(`"status":"SERVING"`)
-	servers[1].kill()
+	servers[1].Kill()
 	eventually(t, "the loss of the quorum", func() bool {
 		response, err := http.Get(clientURL(all[0]) + "/metrics")
 		must(t, err)
@@ -103,7 +103,7 @@ func TestGRPCHealthOfAMemberOutlastsTheQuorum(t *testing.T) {
 		must(t, err)
 		return regexp.MustCompile(`(?m)^quartet_gatewayd_quorum_healthy\S* 0$`).Match(body)
 	})
-	must(t, start(t, dir, program, "health", strings.TrimPrefix(clientURL(all[0]), "http://")).cmd.Wait())
+	must(t, start(t, dir, program, "health", strings.TrimPrefix(clientURL(all[0]), "http://")).Wait(t.Context()))
 }
 
 func TestClientURLsAreAnnouncedAsInEtcd(t *testing.T) {
@@ -126,9 +126,9 @@ func TestTrialStartLogsOneVerdict(t *testing.T) {
 		t.Helper()
 		s := start(t, dir, append(member(all[2], more...), "--log-format=json")...)
 		s.waitForOutput(want)
-		s.kill()
+		s.Kill()
 		for _, line := range []string{belongs, removed, foreign} {
-			if out := read(t, s.output); line != want && strings.Contains(out, line) {
+			if out := s.Output(); line != want && strings.Contains(out, line) {
 				t.Errorf("want only %q, but the log also has %q:\n%s", want, line, out)
 			}
 		}
@@ -146,8 +146,8 @@ func TestTrialStartLogsOneVerdict(t *testing.T) {
 	eventually(t, "a trial with only the removal", func() bool {
 		s := start(t, dir, append(member(all[2]), "--log-format=json")...)
 		s.waitForOutput(removed)
-		s.kill()
-		out := read(t, s.output)
+		s.Kill()
+		out := s.Output()
 		return !strings.Contains(out, belongs) && !strings.Contains(out, foreign)
 	})
 
@@ -155,9 +155,7 @@ func TestTrialStartLogsOneVerdict(t *testing.T) {
 	data := filepath.Join(dir, "m2.etcd")
 	must(t, os.RemoveAll(filepath.Join(data, "consensus")))
 	must(t, os.RemoveAll(filepath.Join(data, "store")))
-	if start(t, dir, member(all[2], "--initial-cluster-state=existing")...).cmd.Wait() == nil {
-		t.Error("a member joined without being added")
-	}
+	start(t, dir, member(all[2], "--initial-cluster-state=existing")...).expectFailure()
 	if _, err := os.Stat(filepath.Join(data, "member")); err == nil {
 		t.Error("the placeholder has outlasted the data")
 	}

@@ -147,7 +147,7 @@ func TestNoOutputRevealsASecret(t *testing.T) {
 			}
 			for _, process := range slices.Backward(servers) {
 				stop(process)
-				s.check("the log", read(t, process.output))
+				s.check("the log", process.Output())
 			}
 			s.check("the audit log", s.read("audit"))
 			s.check("log inspect", s.succeed("quartet log inspect --data-dir=data"))

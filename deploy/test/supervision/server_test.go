@@ -3,12 +3,16 @@ package supervision
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"flag"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,6 +26,9 @@ import (
 // patience limits every wait.
 const patience = time.Minute
 
+// parallelMin is the least default of -parallel. The tests mostly wait.
+const parallelMin = 6
+
 var program string
 
 func TestMain(m *testing.M) {
@@ -33,6 +40,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer os.RemoveAll(dir)
+	_ = flag.Set("test.parallel", strconv.Itoa(max(parallelMin, runtime.GOMAXPROCS(0)))) // the value is valid
 	m.Run()
 }
 
@@ -45,36 +53,26 @@ func must(t *testing.T, err error) {
 
 // server is a process with a notification socket of its own.
 type server struct {
+	*harness.Child
 	t      *testing.T
-	cmd    *exec.Cmd
-	output string // the file with both standard streams
 	notify *net.UnixConn
 }
 
+// start starts a command in dir. The end of the test kills the process.
 func start(t *testing.T, dir string, argv ...string) *server {
 	t.Helper()
 	testcache.Disable()
 	// An empty name makes Linux choose an abstract address.
 	notify, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Net: "unixgram"})
 	must(t, err)
-	out, err := os.CreateTemp(t.TempDir(), "output")
-	must(t, err)
-	defer out.Close()
+	t.Cleanup(func() { notify.Close() })
 	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, out, out
+	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+notify.LocalAddr().String())
-	must(t, cmd.Start())
-	s := &server{t: t, cmd: cmd, output: out.Name(), notify: notify}
-	t.Cleanup(func() {
-		s.kill()
-		notify.Close()
-	})
-	return s
-}
-
-func (s *server) kill() {
-	_ = s.cmd.Process.Kill() // both fail if the process has been waited for
-	_ = s.cmd.Wait()
+	child, err := harness.Spawn(cmd, filepath.Join(t.TempDir(), "output"))
+	must(t, err)
+	t.Cleanup(child.Kill)
+	return &server{Child: child, t: t, notify: notify}
 }
 
 // extension begins a notification that extends the start timeout. A busy machine can cause one in any test.
@@ -97,21 +95,31 @@ func (s *server) expect(state string) {
 			return
 		}
 		if !strings.HasPrefix(got, extension) {
-			s.t.Fatalf("got %q (%v), want %s; output:\n%s", got, err, state, read(s.t, s.output))
+			s.t.Fatalf("got %q (%v), want %s; output:\n%s", got, err, state, s.Output())
 		}
+	}
+}
+
+// expectFailure waits until the process exits, and fails unless it exits with an error.
+func (s *server) expectFailure() {
+	s.t.Helper()
+	var exit *exec.ExitError
+	err := s.Wait(s.t.Context())
+	if !errors.As(err, &exit) {
+		s.t.Fatalf("got %v, want an exit with an error; output:\n%s", err, s.Output())
 	}
 }
 
 // stop stops all servers at once.
 func stop(servers ...*server) {
 	for _, s := range servers {
-		must(s.t, s.cmd.Process.Signal(syscall.SIGTERM))
+		must(s.t, s.Signal(syscall.SIGTERM))
 	}
 	for _, s := range servers {
 		s.t.Helper()
 		s.expect("STOPPING=1")
-		if err := s.cmd.Wait(); err != nil {
-			s.t.Fatalf("%v; output:\n%s", err, read(s.t, s.output))
+		if err := s.Wait(s.t.Context()); err != nil {
+			s.t.Fatalf("%v; output:\n%s", err, s.Output())
 		}
 		// The process has ended, so a further notification would be queued before this marker.
 		marker, err := net.Dial("unixgram", s.notify.LocalAddr().String())
@@ -134,17 +142,17 @@ type record struct{ Level, TS, Caller, Msg, Error, line string }
 
 var callerForm = regexp.MustCompile(`^[^/]+/[^/]+\.go:\d+$`)
 
-// records returns the log in a file, and fails on any line that is not in etcd's JSON format.
-func records(t *testing.T, path string) (all []record) {
+// records parses a log, and fails on any line that is not in etcd's JSON format.
+func records(t *testing.T, log string) (all []record) {
 	t.Helper()
-	for line := range strings.Lines(read(t, path)) {
+	for line := range strings.Lines(log) {
 		r := record{line: line}
 		err := json.Unmarshal([]byte(line), &r)
 		if err == nil {
 			_, err = time.Parse("2006-01-02T15:04:05.000000Z0700", r.TS)
 		}
 		if err != nil || r.Level == "" || r.Msg == "" || !callerForm.MatchString(r.Caller) {
-			t.Fatalf("%s: not a record of etcd's format (%v): %s", filepath.Base(path), err, line)
+			t.Fatalf("not a record of etcd's format (%v): %s", err, line)
 		}
 		all = append(all, r)
 	}
@@ -185,9 +193,9 @@ func up(t *testing.T, more ...string) []string {
 
 func (s *server) waitForOutput(text string) {
 	s.t.Helper()
-	for deadline := time.Now().Add(patience); !strings.Contains(read(s.t, s.output), text); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); !strings.Contains(s.Output(), text); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("%q is not in:\n%s", text, read(s.t, s.output))
+			s.t.Fatalf("%q is not in:\n%s", text, s.Output())
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 // All starts use one directory, so the log of gatewayd already has another error at the last start.
 func TestSplitShowsWhyADaemonCannotStart(t *testing.T) {
+	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer busy.Close()
@@ -21,11 +22,10 @@ func TestSplitShowsWhyADaemonCannotStart(t *testing.T) {
 		{"json", "QUARTET_GATEWAYD_CONSOLE_LISTEN", busy.Addr().String(), "address already in use"}, // a log record
 	} {
 		t.Run(c.variable, func(t *testing.T) {
-			t.Setenv(c.variable, c.value)
-			s := start(t, dir, append(command, "--log-format="+c.format)...)
+			s := start(t, dir, inShell(c.variable+"="+c.value, command, "--log-format="+c.format)...)
 			s.waitForOutput("will not be restarted")
 			stop(s)
-			if got := read(t, s.output); !strings.Contains(got, c.want) || strings.Contains(got, "absent") != strings.Contains(c.want, "absent") {
+			if got := s.Output(); !strings.Contains(got, c.want) || strings.Contains(got, "absent") != strings.Contains(c.want, "absent") {
 				t.Errorf("want only the error %q, got:\n%s", c.want, got)
 			}
 		})
@@ -33,6 +33,7 @@ func TestSplitShowsWhyADaemonCannotStart(t *testing.T) {
 }
 
 func TestMemberAddRefusesOnlyAClusterInOneProcess(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		split   string
 		members int
