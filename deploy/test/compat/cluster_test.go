@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -13,8 +15,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 )
 
 const (
@@ -23,11 +26,37 @@ const (
 	pollInterval   = 20 * time.Millisecond
 )
 
-// fastReconnect replaces gRPC's default backoff, which waits a second after a refused connection.
-var fastReconnect = grpc.WithConnectParams(grpc.ConnectParams{
-	Backoff:           backoff.Config{BaseDelay: pollInterval, Multiplier: 1, MaxDelay: pollInterval},
-	MinConnectTimeout: attemptTimeout,
-})
+// process is a command line that can run several times, with any program.
+type process struct {
+	*harness.Child // the latest run; nil before the first
+
+	name     string
+	args     []string
+	dir      string // the working directory, which also holds the log
+	expected bool   // whether the process should be running
+}
+
+// start starts the process until the end of the test, and does not wait for it to be ready.
+func (p *process) start(t *testing.T, program string) {
+	t.Helper()
+	cmd := command(t.Context(), p.dir, nil, append([]string{program}, p.args...)...)
+	child, err := harness.Spawn(cmd, filepath.Join(p.dir, p.name+".log"))
+	must(t, err)
+	t.Cleanup(child.Kill)
+	p.Child = child
+	p.expected = true
+}
+
+// stop sends SIGTERM and waits for a clean exit.
+func (p *process) stop(t *testing.T) {
+	t.Helper()
+	p.expected = false
+	must(t, p.Signal(syscall.SIGTERM))
+	err := p.Wait(t.Context())
+	if err != nil {
+		t.Fatalf("%s did not stop cleanly: %v", p.name, err)
+	}
+}
 
 // cluster is a set of server processes that keep their data in the subdirectory "data" of dir.
 type cluster struct {
@@ -45,11 +74,8 @@ func newCluster(t *testing.T, l layout) *cluster {
 	c.plan(t)
 	t.Cleanup(func() {
 		for _, p := range c.processes() {
-			if p.cmd != nil {
-				<-p.exited // the end of the test's context has killed the process
-			}
-			if t.Failed() {
-				lines := strings.SplitAfter(p.log(), "\n")
+			if t.Failed() && p.Child != nil {
+				lines := strings.SplitAfter(p.Output(), "\n")
 				t.Logf("end of the log of %s:\n%s", p.name, strings.Join(lines[max(0, len(lines)-20):], ""))
 			}
 		}
@@ -97,12 +123,13 @@ func (c *cluster) kill(t *testing.T) {
 // killAll sends SIGKILL to all running processes before it waits for any of them.
 func killAll(t *testing.T, processes []*process) {
 	t.Helper()
-	processes = slices.DeleteFunc(slices.Clone(processes), func(p *process) bool { return p.cmd == nil })
+	processes = slices.DeleteFunc(slices.Clone(processes), func(p *process) bool { return !p.expected })
 	for _, p := range processes {
-		must(t, p.cmd.Process.Kill())
+		must(t, p.Signal(syscall.SIGKILL))
 	}
 	for _, p := range processes {
-		p.wait(t)
+		p.Kill()
+		p.expected = false
 	}
 }
 
@@ -126,8 +153,8 @@ func (c *cluster) eventually(t *testing.T, what string, attempt func(context.Con
 		err := attempt(ctx)
 		cancel()
 		for _, p := range c.processes() {
-			if p.crashed() {
-				t.Fatalf("waiting for %s: %s exited: %v", what, p.name, p.cmd.ProcessState)
+			if p.expected && p.Exited() {
+				t.Fatalf("waiting for %s: %s exited: %v", what, p.name, p.Wait(t.Context()))
 			}
 		}
 		if err == nil {
@@ -160,7 +187,7 @@ func (c *cluster) loginAt(t *testing.T, m *member, user string) (client *clientv
 func password(user string) string { return fmt.Sprintf("password of %s", user) }
 
 func clientConfig(endpoint string) clientv3.Config {
-	return clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{fastReconnect}}
+	return clientv3.Config{Endpoints: []string{endpoint}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{harness.FastReconnect}}
 }
 
 // dialDaemon connects to the internal API of a daemon.
@@ -169,7 +196,7 @@ func (c *cluster) dialDaemon(t *testing.T, address string) *grpc.ClientConn {
 	if socket, ok := strings.CutPrefix(address, "unix:"); ok {
 		address = "unix:" + c.dir + "/" + socket
 	}
-	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), fastReconnect)
+	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()), harness.FastReconnect)
 	must(t, err)
 	t.Cleanup(func() { conn.Close() })
 	return conn

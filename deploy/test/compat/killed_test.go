@@ -80,12 +80,11 @@ func upgradeKilled(t *testing.T, from *release, engine, profileBefore, profileAf
 	run(t, c.dir, present, "store", "verify", "--data-dir="+offline, "--engine="+engine)
 
 	store.args = append(store.args, "--engine-profile="+profileAfter, "--memory-budget=128MiB")
-	earlier := len(store.log())
 	c.start(t, present)
 	for batch := range written {
 		requireBatch(t, c, batch)
 	}
-	if log := store.log()[earlier:]; strings.Contains(log, "level=ERROR") {
+	if log := store.Output(); strings.Contains(log, "level=ERROR") {
 		t.Errorf("the store has logged an error, for example because it rebuilt its index:\n%s", log)
 	}
 }

@@ -60,11 +60,10 @@ func (u upgrade) requireHarmlessRefusal(t *testing.T, p *process, program, old s
 			t.Errorf("%s began a conversion, which could have finished before the refusal:\n%s", p.name, output)
 		}
 	}
-	earlier := len(p.log())
 	p.start(t, old)
 	u.load.waitWrites(t, u.cluster, 0, 1, 2)
 	u.verify(t)
-	if log := p.log()[earlier:]; strings.Contains(log, transferDone) {
+	if log := p.Output(); strings.Contains(log, transferDone) {
 		t.Errorf("%s has not used its own store:\n%s", p.name, log)
 	}
 }

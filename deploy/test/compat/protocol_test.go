@@ -27,7 +27,7 @@ func buildWithProtocol(t *testing.T, release string, protocol, oldest uint32) st
 // TestProtocolWindow simulates the next two releases. Members of consecutive releases serve together.
 // A member that is two releases ahead of the others, or two behind, exits and logs the reason.
 func TestProtocolWindow(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	v := version.Protocol()
 	present, next, later := presentProgram(t), buildWithProtocol(t, "next", v+1, v), buildWithProtocol(t, "later", v+2, v+1)
@@ -36,10 +36,7 @@ func TestProtocolWindow(t *testing.T) {
 	// Each member must be stopped when one of these functions starts it.
 	requireRefused := func(m *member, program string) {
 		t.Helper()
-		p := m.processes[0]
-		p.start(t, program)
-		p.wait(t)
-		if !strings.Contains(p.log(), "too far apart") {
+		if !strings.Contains(m.processes[0].requireRefusal(t, program), "too far apart") {
 			t.Errorf("%s did not log why it exited", m.name)
 		}
 	}

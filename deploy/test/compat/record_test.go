@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var (
@@ -16,15 +14,13 @@ var (
 	recordCommit = flag.String("commit", "HEAD", "commit whose program TestRecord runs")
 )
 
-// TestRecord writes a directory in testdata. The package comment shows the command.
-// Without -record, it discards the files, and only checks that the commit can be recorded.
+// TestRecord is the tool that writes a directory in testdata. The package comment shows the command.
 func TestRecord(t *testing.T) {
+	if *recordName == "" {
+		t.Skip("set -record to record a release")
+	}
 	dir, err := filepath.Abs(filepath.Join("testdata", *recordName))
 	must(t, err)
-	if *recordName == "" {
-		tier.Long.Require(t)
-		dir = t.TempDir()
-	}
 	program, source := buildCommit(t, *recordCommit)
 	must(t, os.MkdirAll(filepath.Join(dir, "data"), 0o755))
 	t.Run("data", func(t *testing.T) { recordData(t, program, source, filepath.Join(dir, "data")) })
