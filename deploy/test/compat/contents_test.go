@@ -165,7 +165,7 @@ func (c *contents) readAuth(ctx context.Context, root, alice *clientv3.Client) e
 		_, err := alice.Get(ctx, key)
 		c.add("alice reads %s: error %v", key, err)
 	}
-	return nil
+	return ctx.Err() // a timeout is no result of alice's reads
 }
 
 // requireEqual reports the first line in which the contents differ from want.

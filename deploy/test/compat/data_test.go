@@ -85,28 +85,55 @@ func (f fixture) open(t *testing.T, program string) *cluster {
 	return c
 }
 
+// A fixtureSet is the fixtures that one test opens. Each fixture is in exactly one set.
+type fixtureSet int
+
+const (
+	eachFormat fixtureSet = iota // the compact mode of one release for each data format
+	otherModes                   // the other modes of the previous release
+	olderData                    // all other fixtures
+)
+
+// ofRelease reports whether a release has written the fixture.
+func (f fixture) ofRelease(r *release) bool {
+	return strings.HasPrefix(string(f), "testdata/"+r.name+"/")
+}
+
+func (f fixture) set() fixtureSet {
+	switch {
+	case f.layout().mode == compact && slices.ContainsFunc([]*release{release1, release2, previousRelease}, f.ofRelease):
+		return eachFormat
+	case f.ofRelease(previousRelease):
+		return otherModes
+	}
+	return olderData
+}
+
 func TestData(t *testing.T) {
 	t.Parallel()
-	checkFixtures(t, true)
+	checkFixtures(t, eachFormat)
 }
 
 func TestDataOfOtherModes(t *testing.T) {
 	tier.Compat.Require(t)
 	t.Parallel()
-	checkFixtures(t, false)
+	checkFixtures(t, otherModes)
 }
 
-// checkFixtures checks that this build serves the recorded contents from the fixtures of the compact mode, or from all
-// others. It then writes and restarts, because a build that converts the data must also be able to open the result.
-func checkFixtures(t *testing.T, ofCompact bool) {
+func TestDataOfEveryRelease(t *testing.T) {
+	tier.Release.Require(t)
+	t.Parallel()
+	checkFixtures(t, olderData)
+}
+
+// checkFixtures checks that this build serves the recorded contents from each fixture of a set. It then writes and
+// restarts, because a build that converts the data must also be able to open the result.
+func checkFixtures(t *testing.T, set fixtureSet) {
 	for _, archive := range recorded(t, "data/*"+archiveExtension) {
-		if strings.HasPrefix(filepath.Base(archive), compact) != ofCompact {
-			continue
-		}
-		if testing.Short() && !strings.HasPrefix(archive, "testdata/"+previousRelease.name+"/") {
-			continue
-		}
 		f := fixture(strings.TrimSuffix(archive, archiveExtension))
+		if f.set() != set || testing.Short() && !f.ofRelease(previousRelease) {
+			continue
+		}
 		t.Run(strings.TrimPrefix(string(f), "testdata/"), func(t *testing.T) {
 			t.Parallel()
 			program := presentProgram(t)

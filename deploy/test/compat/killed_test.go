@@ -29,17 +29,23 @@ const (
 
 // TestUpgradeOfAKilledMember writes just enough to fill a memtable of 0.1.0.
 func TestUpgradeOfAKilledMember(t *testing.T) {
-	tier.Compat.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	upgradeKilled(t, release1, "badger", "default", "default", 1)
 }
 
+// TestUpgradeOfAKilledMemberWithMuchData covers each data format with each engine, and shrinks the engine's buffers.
+// The group large adds a second release of format 3, and the change to larger buffers.
 func TestUpgradeOfAKilledMemberWithMuchData(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
+	t.Parallel()
 	for _, from := range append(oldReleases, previousRelease) {
 		for _, engine := range engines {
 			for before, after := range map[string]string{"default": "small", "small": "default"} {
 				t.Run(fmt.Sprintf("%s/%s/%s to %s", from.name, engine, before, after), func(t *testing.T) {
+					if from == release9 || before == "small" {
+						tier.Large.Require(t)
+					}
 					upgradeKilled(t, from, engine, before, after, batchesBeyondBuffers)
 				})
 			}
@@ -55,8 +61,7 @@ func upgradeKilled(t *testing.T, from *release, engine, profileBefore, profileAf
 	c := newCluster(t, layout{mode: split, engine: engine, size: 1})
 	m, present := c.members[0], presentProgram(t)
 	store := m.storeProcess()
-	// A single member has no peer to compare its keys with, and hashing them would dominate the test.
-	store.args = append(store.args, "--compare-keys-interval=1h", "--engine-profile="+profileBefore)
+	store.args = append(store.args, "--engine-profile="+profileBefore)
 	c.start(t, releasedProgram(t, from))
 	written := 0
 	for ; written < batches || engine == "badger" && !memtableIsNearlyFull(t, c.storeDir(m)); written++ {

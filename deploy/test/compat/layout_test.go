@@ -92,8 +92,8 @@ func (c *cluster) addMember(t *testing.T) *member {
 	return m
 }
 
-// planProcesses assigns the command lines of a member. The members keep only a short tail of the
-// Raft log and compare their hashes frequently.
+// planProcesses assigns the command lines of a member. The members keep only a short tail of the Raft log. They compare
+// their hashes frequently, except for a single member, which would hash all its keys for nobody.
 func (c *cluster) planProcesses(t *testing.T, m *member, join bool) {
 	t.Helper()
 	add := func(name string, args ...string) {
@@ -109,6 +109,10 @@ func (c *cluster) planProcesses(t *testing.T, m *member, join bool) {
 		peers = append(peers, o.name+"="+o.peerURL)
 		seeds = append(seeds, o.consensus)
 		members = append(members, fmt.Sprintf("--member=name=%s,peer=%s,consensus=%s,store=%s,lease=%s", o.name, o.peerURL, o.consensus, o.store, o.lease))
+	}
+	hashInterval := "200ms"
+	if c.size == 1 {
+		hashInterval = "1h"
 	}
 	data := "--data-dir=data/" + m.name
 	switch c.mode {
@@ -129,14 +133,14 @@ func (c *cluster) planProcesses(t *testing.T, m *member, join bool) {
 			"--listen-peer-urls="+listenPeer, "--initial-advertise-peer-urls="+m.peerURL,
 			"--initial-cluster="+strings.Join(peers, ","), "--initial-cluster-state="+state,
 			"--heartbeat-interval=50", "--election-timeout=500", "--snapshot-catchup-entries=10",
-			"--corrupt-check-time=200ms", "--bcrypt-cost=4", "--enable-pprof", "--metrics=extensive",
+			"--corrupt-check-time="+hashInterval, "--bcrypt-cost=4", "--enable-pprof", "--metrics=extensive",
 			"--listen-metrics-urls=http://"+listen("member-metrics"), "--console-listen="+listen("member-console"))
 	case split:
 		add("consensusd-"+m.name, append([]string{"consensusd", "--name=" + m.name, data + "/consensus", "--listen=" + m.consensus,
 			fmt.Sprint("--join=", join), "--heartbeat-interval=50", "--election-timeout=500", "--log-tail-entries=10",
 			"--metrics-listen=" + listen("consensusd")}, members...)...)
 		add("stored-"+m.name, "stored", "--name="+m.name, data+"/store", "--engine="+c.engine, "--listen="+m.store,
-			"--member-consensus="+m.consensus, "--nats="+c.natsURL, "--compare-interval=100ms", "--compare-keys-interval=200ms",
+			"--member-consensus="+m.consensus, "--nats="+c.natsURL, "--compare-interval=100ms", "--compare-keys-interval="+hashInterval,
 			"--metrics-listen="+listen("stored"))
 		add("leased-"+m.name, "leased", "--listen="+m.lease, "--consensus="+m.consensus, "--store="+m.store,
 			"--seed="+strings.Join(seeds, ","), "--metrics-listen="+listen("leased"))

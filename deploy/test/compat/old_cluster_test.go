@@ -18,7 +18,7 @@ const refusalAdvice = "first upgrade them to 0.10.0"
 // TestUpgradeOfAnOldCluster follows a cluster of each data format, under load. Its operator first tries a rolling upgrade,
 // which this build refuses without harm. Then all processes are killed, and this build starts on their data.
 func TestUpgradeOfAnOldCluster(t *testing.T) {
-	tier.Compat.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	for _, from := range oldReleases {
 		for _, mode := range []string{compact, split} {
@@ -71,7 +71,7 @@ func (u upgrade) requireHarmlessRefusal(t *testing.T, p *process, program, old s
 // TestUpgradeBesideAForgottenMember upgrades an old cluster to the previous release, except for its last member. This build
 // must not replace another member then, because it would form no quorum with the old one.
 func TestUpgradeBesideAForgottenMember(t *testing.T) {
-	tier.Compat.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	present := presentProgram(t)
 	previous := releasedProgram(t, previousRelease)
@@ -98,7 +98,7 @@ func TestUpgradeBesideAForgottenMember(t *testing.T) {
 
 // TestNewMemberRefusesAnOldCluster adds a member without files, which only the handshake of the peers can refuse.
 func TestNewMemberRefusesAnOldCluster(t *testing.T) {
-	tier.Compat.Require(t)
+	tier.Release.Require(t)
 	t.Parallel()
 	u := startUpgrade(t, compact, releasedProgram(t, release9))
 	m := u.addMember(t)
