@@ -19,7 +19,6 @@ var (
 // otherSizeFlags look like size flags, but do not have the shared type.
 var otherSizeFlags = map[string]bool{
 	"cluster-active-size": true, // counts members, and etcd ignores it
-	"pod-bytes":           true, // takes both forms, and also the commas that releases have accepted
 }
 
 func TestEverySizeFlagTakesAnIntegerAndAUnit(t *testing.T) {
