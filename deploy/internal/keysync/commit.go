@@ -107,13 +107,11 @@ func (w *committer) sendWitnessed(ctx context.Context, guards []clientv3.Cmp, op
 	witness := w.witness
 	read := clientv3.OpGet(witness.Key, clientv3.WithKeysOnly())
 	resp, result.unanswered, err = w.send(ctx, clientv3.OpTxn(append(guards, witness.guard()), ops, []clientv3.Op{read}))
-	if exceedsLimit(err) {
-		return nil, nil
-	}
-	if err != nil {
+	switch {
+	case exceedsLimit(err): // an endpoint with higher limits may still get an unanswered attempt
+	case err != nil:
 		return nil, err
-	}
-	if !resp.Succeeded {
+	case !resp.Succeeded:
 		kvs := resp.Responses[0].GetResponseRange().GetKvs()
 		if len(kvs) == 0 || kvs[0].ModRevision != witness.ModRevision {
 			w.witness = nil

@@ -77,6 +77,28 @@ func TestAbandonedWriteKeepsLaterDeletions(t *testing.T) {
 	}
 }
 
+func TestAbandonedWriteIsFencedAtAStricterEndpoint(t *testing.T) {
+	f := newFixture(t)
+	entries := numbered(2, 1)
+	f.put(entries[0].Key, entries[0].Value) // the witness
+	deliver := f.holdWrite(0)
+	hold := f.onWrite
+	f.onWrite = func(send func() error) error {
+		err := hold(send)
+		f.onWrite = func(send func() error) error {
+			if len(f.request.Compare) > 1 {
+				return rpctypes.ErrGRPCTooManyOps
+			}
+			return send()
+		}
+		return err
+	}
+	_, err := f.load(entries, "")
+	f.must(err)
+	f.deleteFrom(entries[1].Key)
+	deliver()
+}
+
 func TestAbandonedUndoKeepsLaterDeletions(t *testing.T) {
 	f := newFixture(t)
 	f.put("/a/kept", "")
