@@ -1,5 +1,6 @@
 go = . deploy/goenv.sh && go
-quick = ./deploy/test/acceptance ./stored/... ./consensusd/... ./gatewayd/... ./leased/... ./services/...
+quick = ./deploy/test/acceptance ./deploy/test/daemons ./deploy/cli ./deploy/embedded ./deploy/internal/...
+quick += ./stored/... ./consensusd/... ./gatewayd/... ./leased/... ./services/...
 
 targets = help run compose upgrade drill build test test-all lint release
 .PHONY: $(targets)
@@ -28,7 +29,7 @@ $(drills): drill
 build: ## Build bin/quartet and bin/etcdctl
 	$(go) build -ldflags=-s -o bin/ ./deploy/cmd/quartet go.etcd.io/etcd/etcdctl/v3
 
-test: ## Run the quick tests: every daemon, and real clusters in both modes
+test: ## Run the quick tests: every package of the program, and real clusters in both modes
 	$(go) test -short -vet=off -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(ARGS) $(quick)
 
 test-all: ## Run all tests that need only Go; for both targets, ARGS=-count=1 passes a flag to "go test"

@@ -14,7 +14,7 @@ permissions:
   contents: read
 
 env:
-  # The jobs take the newest patch release of this version. The part newgo of .ci/full selects a later version.
+  # The jobs take the newest patch release of this version. The part laptop of .ci/full selects a later version.
   GO_VERSION: "1.26"
 
 # A new push cancels the run of its pull request. Every commit that is pushed to main keeps its run.

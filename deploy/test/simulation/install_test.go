@@ -70,7 +70,7 @@ func installations() map[string]installation {
 func TestInstallationSurvivesACrashAtEveryStep(t *testing.T) { crashInstallations(t, false) }
 
 func TestInstallationSurvivesEveryPairOfCrashes(t *testing.T) {
-	tier.Long.Require(t)
+	tier.Release.Require(t)
 	crashInstallations(t, true)
 }
 

@@ -27,7 +27,8 @@ const (
 	Release Group = "release"
 	// Long tests take too long for the check of a release. The group also selects all cases of a table that is otherwise sampled.
 	Long Group = "long"
-	// Large selects the sizes that the guarantees name, such as 1,000,000 keys, and the tests that have no smaller size.
+	// Large selects the sizes that the guarantees name, such as 1,000,000 keys, all cases of a table that is otherwise sampled,
+	// and the tests that have no smaller size.
 	Large Group = "large"
 	// Compat tests compare this build with the releases, which they build from the Git history.
 	Compat Group = "compat"
@@ -39,8 +40,6 @@ const (
 	Etcd Group = "etcd"
 	// Compose tests need Docker.
 	Compose Group = "compose"
-	// Memory tests need Docker, and load a member in a container with a memory limit.
-	Memory Group = "memory"
 	// Overload tests need the permission to create a cgroup, and overload servers that have a memory limit.
 	Overload Group = "overload"
 	// Soak tests need Docker, and keep a cluster under load to find resources that grow.

@@ -47,7 +47,7 @@ func Versity(t testing.TB, kind BucketKind) Gateway {
 	t.Helper()
 	program := os.Getenv(versityVariable)
 	if program == "" {
-		t.Skipf("run .ci/release or .ci/full backup, which set %s", versityVariable)
+		t.Skipf("run .ci/release, which sets %s", versityVariable)
 	}
 	must := func(err error) {
 		t.Helper()

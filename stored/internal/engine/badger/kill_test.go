@@ -13,15 +13,14 @@ import (
 	"github.com/quartet-kv/quartet/stored/internal/engine/filetest"
 )
 
-func kills() int {
+// TestPowerCut kills the engine's process, and then removes any part of what was not synced.
+func TestPowerCut(t *testing.T) {
+	kills := 6
 	if testing.Short() {
-		return 3
+		kills = 3
 	}
-	return 6
+	filetest.Kill(t, kills, openRecording, loseUnsynced)
 }
-
-// TestPowerCut kills, and takes away any part of what was not synced.
-func TestPowerCut(t *testing.T) { filetest.Kill(t, kills(), openRecording, loseUnsynced) }
 
 // syncedExtension ends the name of a file whose size is the synced length of a write-ahead file.
 const syncedExtension = ".synced"
