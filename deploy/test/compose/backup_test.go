@@ -161,9 +161,7 @@ func (c *composed) requirePublicCAs(service string) {
 	copied := filepath.Join(c.t.TempDir(), "bundle")
 	c.docker("cp", c.container(service)+":/usr/share/quartet/ca-certificates.crt", copied)
 	bundle, err := os.ReadFile(copied)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	if !x509.NewCertPool().AppendCertsFromPEM(bundle) {
 		c.t.Fatalf("the CA bundle of %s contains no certificate", service)
 	}

@@ -64,7 +64,5 @@ func (c *composed) write(path, text string) {
 	if err == nil {
 		err = os.WriteFile(path, []byte(text), 0o600)
 	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 }

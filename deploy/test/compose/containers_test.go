@@ -200,9 +200,7 @@ func (c *composed) hasConsole(service string) {
 	c.t.Helper()
 	c.waitHealthy(service)
 	resp, err := http.Get("http://" + strings.TrimSpace(c.docker("port", c.container(service), "2378")) + "/api/cluster")
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	if resp.Body.Close(); resp.StatusCode != http.StatusOK {
 		c.t.Errorf("the console of %s: %s", service, resp.Status)
 	}
@@ -210,7 +208,6 @@ func (c *composed) hasConsole(service string) {
 
 // promises starts the workload of the robustness test. The returned function ends it, and reports each broken guarantee.
 func (c *composed) promises() (kept func()) {
-	c.t.Helper()
 	endpoints := []string{c.addr(balancerPort)}
 	load, err := workload.Start(c.ctx, workload.Config{Endpoints: endpoints, Seed: rand.Uint64(), Pause: workloadPause})
 	c.must(err)
@@ -379,9 +376,7 @@ func (c *composed) set(name, value string) {
 	path := filepath.Join(c.dir, ".env")
 	earlier, _ := os.ReadFile(path) // the first call creates the file
 	err := os.WriteFile(path, fmt.Appendf(earlier, "%s=%s\n", name, value), 0o600)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 }
 
 // containers returns the IDs of a service's containers, the newest first. Their names depend on the version of Compose.
@@ -424,9 +419,7 @@ func (c *composed) addr(offset int) string { return ports.Loopback(c.first + off
 
 func (c *composed) client(endpoints ...string) *clientv3.Client {
 	cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialKeepAliveTime: 2 * time.Second, DialKeepAliveTimeout: 2 * time.Second})
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	c.t.Cleanup(func() { cl.Close() })
 	return cl
 }

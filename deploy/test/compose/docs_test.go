@@ -16,10 +16,7 @@ func TestFirstStart(t *testing.T) {
 	c := newComposed(t)
 	base := c.image + "-golang"
 	c.run("deploy/test/compose/testdata/golang.sh", base)
-	defer func() {
-		c.docker("rmi", base)
-		c.docker("image", "prune", "--force", "--filter=label=stand-in="+base) // the first stage
-	}()
+	defer c.docker("image", "prune", "--force", "--filter=label=stand-in="+base) // the first stage
 	c.env = append(c.env, "QUARTET_GO_IMAGE="+base)
 	c.copyClone()
 	c.run("rm", "-r", "bin")
@@ -40,8 +37,6 @@ func TestFirstStart(t *testing.T) {
 
 func (c *composed) read(page string) string {
 	text, err := os.ReadFile("../../../" + page)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	return string(text)
 }

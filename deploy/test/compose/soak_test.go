@@ -90,13 +90,6 @@ func startSoaked(t *testing.T) *soaked {
 	return s
 }
 
-func (s *soaked) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
 // login connects to the balancer.
 func (s *soaked) login(ctx context.Context, user, password string) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{

@@ -114,14 +114,10 @@ func (c *composed) editInConsole(key, value string) {
 	origin := "http://" + c.addr(consolePort)
 	url := fmt.Sprintf("%s/api/key?key=%s&revision=%d", origin, key, seen.Kvs[0].ModRevision)
 	request, err := http.NewRequestWithContext(c.ctx, http.MethodPut, url, strings.NewReader(value))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	request.Header.Set("Origin", origin)
 	resp, err := http.DefaultClient.Do(request)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		c.t.Fatalf("saving %s in the console: %s", key, resp.Status)
@@ -138,9 +134,7 @@ type terminal struct {
 
 func (c *composed) openTerminal() *terminal {
 	output, err := os.Create(filepath.Join(c.dir, "screen"))
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	defer output.Close()
 	cmd := exec.Command("bash", "-e")
 	cmd.Dir = c.root
@@ -149,13 +143,9 @@ func (c *composed) openTerminal() *terminal {
 	cmd.Stderr = output
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	input, err := cmd.StdinPipe()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	err = cmd.Start()
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.must(err)
 	term := &terminal{c: c, input: input, output: output.Name()}
 	c.t.Cleanup(func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // the shell and its jobs may have ended
@@ -171,9 +161,7 @@ func (term *terminal) enter(commands string) {
 	term.entered++
 	prompt := fmt.Sprintf("[block %d is done]", term.entered)
 	_, err := fmt.Fprintf(term.input, "{ %s} </dev/null\necho '%s'\n", commands, prompt)
-	if err != nil {
-		term.c.t.Fatal(err)
-	}
+	term.c.must(err)
 	term.c.within(blockWithin, "these commands succeed:\n"+commands, func() bool {
 		screen := term.screen()
 		if strings.Contains(screen, shellEnded) {
@@ -185,8 +173,6 @@ func (term *terminal) enter(commands string) {
 
 func (term *terminal) screen() string {
 	text, err := os.ReadFile(term.output)
-	if err != nil {
-		term.c.t.Fatal(err)
-	}
+	term.c.must(err)
 	return string(text)
 }
