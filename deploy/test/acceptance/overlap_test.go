@@ -157,6 +157,7 @@ func (s *scene) randomTxn(r *rand.Rand, lease int64, depth int) *pb.TxnRequest {
 func randomTranscript(t *testing.T, tg *target) (lines []string) {
 	t.Helper()
 	s := newLastScene(t, tg)
+	s.ctx = patientContext(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	watch := s.allWatched()
 	watch.PrevKv = true
