@@ -34,16 +34,17 @@ func TestUpgradeOfAKilledMember(t *testing.T) {
 	upgradeKilled(t, release1, "badger", "default", "default", 1)
 }
 
-// TestUpgradeOfAKilledMemberWithMuchData covers each data format with each engine, and shrinks the engine's buffers.
-// The group large adds a second release of format 3, and the change to larger buffers.
+// TestUpgradeOfAKilledMemberWithMuchData samples each data format and each engine, with the change to smaller buffers.
+// The group large adds the other rows.
 func TestUpgradeOfAKilledMemberWithMuchData(t *testing.T) {
 	tier.Release.Require(t)
 	t.Parallel()
+	sampledEngines := map[*release]string{release1: "badger", release2: "pebble", previousRelease: "badger"}
 	for _, from := range append(oldReleases, previousRelease) {
 		for _, engine := range engines {
 			for before, after := range map[string]string{"default": "small", "small": "default"} {
 				t.Run(fmt.Sprintf("%s/%s/%s to %s", from.name, engine, before, after), func(t *testing.T) {
-					if from == release9 || before == "small" {
+					if engine != sampledEngines[from] || after != "small" {
 						tier.Large.Require(t)
 					}
 					upgradeKilled(t, from, engine, before, after, batchesBeyondBuffers)
