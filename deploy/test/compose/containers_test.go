@@ -293,7 +293,7 @@ func (c *composed) accept() {
 	for _, gateway := range c.containers("gatewayd") {
 		endpoints = append(endpoints, strings.TrimSpace(c.docker("port", gateway, "2379")))
 	}
-	c.run("go", "test", "-vet=off", "-short", "-count=1", "./deploy/test/acceptance",
+	c.run("env", "QUARTET_TESTS=slow,etcdctl", "go", "test", "-vet=off", "-count=1", "./deploy/test/acceptance",
 		"-skip=TestEtcdctl/running/script/cluster", "-endpoints="+strings.Join(endpoints, ","))
 	c.t.Logf("acceptance suite: %v", time.Since(began).Round(time.Second))
 }
