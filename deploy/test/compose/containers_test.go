@@ -283,7 +283,7 @@ func (c *composed) waitHealth(service, want string) {
 	})
 }
 
-// accept runs the short acceptance suite on the gateways' own ports, because the suite needs one endpoint for each member.
+// accept runs the acceptance suite on the gateways' own ports, because the suite needs one endpoint for each member.
 // It skips the script for "etcdctl --cluster", because a gateway does not know the host ports of the others.
 // TestGuide checks that flag through the balancer.
 func (c *composed) accept() {

@@ -25,8 +25,6 @@ const (
 	Slow Group = "slow"
 	// Release tests take too long for continuous integration, and belong to the check of a release.
 	Release Group = "release"
-	// Long tests take too long for the check of a release. The group also selects all cases of a table that is otherwise sampled.
-	Long Group = "long"
 	// Large selects the sizes that the guarantees name, such as 1,000,000 keys, all cases of a table that is otherwise sampled,
 	// and the tests that have no smaller size.
 	Large Group = "large"
