@@ -218,3 +218,56 @@ func TestPausedFollowersKeepALeaderThatStillLeads(t *testing.T) {
 		t.Error("the leader never outlasted the pause")
 	}
 }
+
+// laggingWorld returns a cluster in which one follower lacks the last entry, because it is cut off from the leader.
+func laggingWorld(t *testing.T, seed uint64, members int) (w *world, lead, behind *machine) {
+	t.Helper()
+	w = newWorld(t, seed, members)
+	lead = w.waitLeader()
+	w.run(electionTicks)
+	behind = w.followers(lead)[0]
+	w.cut = func(from, to uint64) bool {
+		return from == lead.id && to == behind.id || from == behind.id && to == lead.id
+	}
+	if err := lead.node.Offer([]byte("last")); err != nil {
+		t.Fatal(err)
+	}
+	w.settle()
+	return w, lead, behind
+}
+
+func TestSilentLeaderIsReplacedAtTheFirstTimeoutBesideALaggingMember(t *testing.T) {
+	for seed := range uint64(40) {
+		w, lead, _ := laggingWorld(t, seed, 3+2*int(seed%2))
+		term := lead.term()
+		lead.crash()
+		var first uint64
+		w.forge = func(p packet) []packet {
+			if first == 0 && slices.ContainsFunc(p.messages, isPreVote) {
+				first = p.from
+			}
+			return []packet{p}
+		}
+		w.until("a member campaigns", 2*electionTicks, func() bool { return first != 0 })
+		if next := w.leader(); next == nil || next.term() != term+1 {
+			t.Errorf("seed %d: the timeout of member %d has not led to a leader of the next term", seed, first)
+		}
+	}
+}
+
+func TestMemberThatIsCutOffAndBehindCausesNoElection(t *testing.T) {
+	w, lead, behind := laggingWorld(t, 1, 3)
+	term := lead.term()
+	w.forge = func(p packet) []packet {
+		if p.from != behind.id && slices.ContainsFunc(p.messages, isPreVote) {
+			t.Errorf("member %d hears its leader, but campaigns", p.from)
+		}
+		return []packet{p}
+	}
+	w.run(5 * electionTicks)
+	if lead.term() != term {
+		t.Error("the term has changed")
+	}
+}
+
+func isPreVote(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgPreVote }
