@@ -145,9 +145,7 @@ func TestTransactionCopiesALimitedSizeOfValues(t *testing.T) {
 	tier.Slow.Require(t)
 	dependsOnEngine(t)
 	t.Parallel()
-	// A busy machine takes long to copy 32 MiB. A member's request timeout follows its election timeout.
-	opts := harness.Options{Members: 1, Env: []string{"ETCD_ELECTION_TIMEOUT=30000", "QUARTET_GATEWAYD_REQUEST_TIMEOUT=1m"}}
-	onFresh(t, opts, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
 		ctx := patientContext(t)
 		var copies []clientv3.Op
 		for i := range 33 {

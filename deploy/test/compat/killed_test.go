@@ -34,8 +34,8 @@ func TestUpgradeOfAKilledMember(t *testing.T) {
 	upgradeKilled(t, release1, "badger", "default", "default", 1)
 }
 
-// TestUpgradeOfAKilledMemberWithMuchData samples each data format and each engine, with the change to smaller buffers.
-// The group large adds the other rows.
+// TestUpgradeOfAKilledMemberWithMuchData samples each data format and each engine, with the change to smaller buffers,
+// and the previous release with both changes. The group large adds the other rows.
 func TestUpgradeOfAKilledMemberWithMuchData(t *testing.T) {
 	tier.Release.Require(t)
 	t.Parallel()
@@ -44,7 +44,7 @@ func TestUpgradeOfAKilledMemberWithMuchData(t *testing.T) {
 		for _, engine := range engines {
 			for before, after := range map[string]string{"default": "small", "small": "default"} {
 				t.Run(fmt.Sprintf("%s/%s/%s to %s", from.name, engine, before, after), func(t *testing.T) {
-					if engine != sampledEngines[from] || after != "small" {
+					if engine != sampledEngines[from] || after != "small" && from != previousRelease {
 						tier.Large.Require(t)
 					}
 					upgradeKilled(t, from, engine, before, after, batchesBeyondBuffers)

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/quartet-kv/quartet/deploy/test/tier"
 )
 
 var (
@@ -14,13 +16,15 @@ var (
 	recordCommit = flag.String("commit", "HEAD", "commit whose program TestRecord runs")
 )
 
-// TestRecord is the tool that writes a directory in testdata. The package comment shows the command.
+// TestRecord writes a directory in testdata. The package comment shows the command.
+// Without -record, it discards the files, and only checks that the commit can be recorded.
 func TestRecord(t *testing.T) {
-	if *recordName == "" {
-		t.Skip("set -record to record a release")
-	}
 	dir, err := filepath.Abs(filepath.Join("testdata", *recordName))
 	must(t, err)
+	if *recordName == "" {
+		tier.Release.Require(t)
+		dir = t.TempDir()
+	}
 	program, source := buildCommit(t, *recordCommit)
 	must(t, os.MkdirAll(filepath.Join(dir, "data"), 0o755))
 	t.Run("data", func(t *testing.T) { recordData(t, program, source, filepath.Join(dir, "data")) })

@@ -125,13 +125,6 @@ var mixUps = map[string]mixUp{
 type deployment struct {
 	members                 int
 	split, selfHeal, walDir bool
-	// sampled omits the uniform rows, except in the group Large.
-	sampled bool
-}
-
-// uniform reports whether the row has the same outcome here as in every cluster of three without --wal-dir.
-func (d deployment) uniform(row mixUp) bool {
-	return !row.disks && row.plain == row.healing && d.outcome(row) == row.plain
 }
 
 func (d deployment) outcome(row mixUp) outcome {
@@ -158,9 +151,9 @@ func TestMixedUpDirectories(t *testing.T) {
 	for name, d := range map[string]deployment{
 		"compact":                   {members: 3},
 		"compact,self-heal":         {members: 3, selfHeal: true},
-		"compact,wal-dir":           {members: 3, walDir: true, sampled: true},
-		"compact,wal-dir,self-heal": {members: 3, walDir: true, selfHeal: true, sampled: true},
-		"split":                     {members: 3, split: true, sampled: true},
+		"compact,wal-dir":           {members: 3, walDir: true},
+		"compact,wal-dir,self-heal": {members: 3, walDir: true, selfHeal: true},
+		"split":                     {members: 3, split: true},
 		"split,self-heal":           {members: 3, split: true, selfHeal: true},
 		"single":                    {members: 1},
 		"single,split":              {members: 1, split: true},
@@ -172,8 +165,7 @@ func TestMixedUpDirectories(t *testing.T) {
 			s.prepare()
 			for _, name := range slices.Sorted(maps.Keys(mixUps)) {
 				want := d.outcome(mixUps[name])
-				omitted := d.sampled && d.uniform(mixUps[name]) && !tier.Large.Selected()
-				if want != skipped && !omitted {
+				if want != skipped {
 					t.Run(name, func(t *testing.T) { s.try(t, mixUps[name], want) })
 				}
 			}
