@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"os"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -132,7 +130,7 @@ func (m *model) overhead() int64 { return m.sent.Load() - m.uncached.Load() }
 func TestRepeatedReadsThatFitAreCached(t *testing.T) {
 	first := uint64(3) // seed 3 has both
 	seeds := uint64(4)
-	if slices.Contains(strings.Split(os.Getenv("QUARTET_TESTS"), ","), "slow") {
+	if !testing.Short() {
 		first = 0
 		seeds = 8
 	}
