@@ -14,7 +14,8 @@ select_members() { clients=("$@"); servers=("$@"); }
 # of "network_of". If the container has an older image, which may lack the command, it uses a container of the new image.
 ask_beside() {
   if [[ ! ${network_of-} ]] && has_current_image "$1" "$new_image"; then
-    docker exec "$1" /quartet "${@:2}" 2>&1
+    # An override file may give the container other endpoints, which would redirect or stop a command without --endpoints.
+    docker exec --env={QUARTET,ETCDCTL}_ENDPOINTS= "$1" /quartet "${@:2}" 2>&1
     return
   fi
   environment_of "$1" | grep -E '^QUARTET_(USER|CACERT|CERT|KEY)=' |
