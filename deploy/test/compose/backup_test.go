@@ -58,10 +58,12 @@ func (c *composed) backUpToDirectory() {
 	c.put(cl, "before the mistake")
 	c.waitBackedUp(cl, "/data/backups")
 	before := time.Now().UTC().Format(time.RFC3339Nano)
+	c.shell("etcdctl put compose/added mistake")
 	c.put(cl, "the mistake")
 	c.waitBackedUp(cl, "/data/backups")
 	c.shell("time=" + before + "\n" + strings.Replace(c.blocks("Undo one prefix")[0], "/shop/", "compose", 1))
 	c.requireValue("before the mistake")
+	c.shell(`added=$(etcdctl get compose/added); test -z "$added"`)
 	for _, service := range []string{"quartet", "backup"} {
 		c.eventually("the doctor passes in "+service, func() bool { // a busy machine can fail one measurement
 			return exec.CommandContext(c.ctx, "docker", "exec", c.container(service), "quartet", "doctor").Run() == nil
