@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime/debug"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -40,7 +39,6 @@ const waitMax = 2 * time.Minute
 // TestMain sets gRPC's logger before any test uses gRPC. A daemon's command would otherwise set it while a client dials.
 func TestMain(m *testing.M) {
 	daemon.SetDefaultLog(slog.New(slog.NewTextHandler(os.Stderr, nil)))
-	debug.SetGCPercent(300) // the clusters have small heaps, and make much garbage
 	m.Run()
 }
 
