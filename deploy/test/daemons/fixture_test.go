@@ -102,6 +102,8 @@ type testCluster struct {
 	compact bool
 	// published has the settings of each member's own gateway. If it is nil, the members publish as in the split mode.
 	published []map[string]string
+	// selfHeal lets a member without a log replace itself.
+	selfHeal bool
 	// quota is the space quota of each store, in bytes.
 	quota int64
 	// leaseClock replaces the lessors' clock if it is set.
@@ -127,6 +129,7 @@ type member struct {
 	id               uint64
 	metrics          *prometheus.Registry
 	conn             grpc.ClientConnInterface
+	consensus        *consensusd.Consensusd
 	lessor           *leased.Leased
 	stop, stopLessor func()
 	closeStorePort   func()
@@ -164,6 +167,10 @@ func (c *testCluster) start(t *testing.T, size int) *testCluster {
 	}
 	for _, m := range c.members {
 		t.Cleanup(m.stopLessor) // the lessors stop first, because closing a session needs a quorum
+		eventually(t, "the member has an ID", func() bool { // with selfHeal, it first asks its peers
+			m.id, _ = m.consensus.Membership()
+			return m.id != 0
+		})
 	}
 	c.directory = cluster.New(cluster.Config{Seeds: []string{address(0)}, Dialer: c.fabric, Log: slog.New(slog.DiscardHandler)})
 	run(t, func(ctx context.Context) error { return daemon.RunStages(ctx, daemon.Stage{c.directory.Run}) })
@@ -179,6 +186,7 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	config.Store.QuotaBytes = c.quota
 	cc := &config.Consensus
 	cc.Name, cc.Join, cc.SegmentBytes, cc.StrictReconfig = fmt.Sprint("m", i), join, 1<<20, false
+	cc.SelfHeal = c.selfHeal
 	for peer := range c.members {
 		addr, store := address(peer), storeAddress(peer)
 		if c.compact {
@@ -199,9 +207,10 @@ func (c *testCluster) openMember(t *testing.T, i int, join bool) (start func()) 
 	}
 	daemons, err := assembly.Open(config, deps)
 	check(t, err)
-	m.id, _ = daemons.Services[0].(*consensusd.Consensusd).Membership()
+	m.consensus = daemons.Consensus
+	m.id, _ = m.consensus.Membership()
 	if c.published != nil {
-		daemons.Services[0].(*consensusd.Consensusd).PublishSettings(c.published[i])
+		m.consensus.PublishSettings(c.published[i])
 	}
 	// The lessor runs separately, so that a test can set its clock or stop it.
 	daemons.Services = daemons.Services[:2]

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/quartet-kv/quartet/proto/buspb"
+	"github.com/quartet-kv/quartet/proto/peerpb"
 	"github.com/quartet-kv/quartet/proto/storepb"
 	"github.com/quartet-kv/quartet/services/bus"
 	"github.com/quartet-kv/quartet/services/bus/memory"
@@ -198,4 +199,44 @@ func TestSilentGatewayDelaysThePurgeOfLargeEventsBriefly(t *testing.T) {
 			t.Errorf("a silent gateway has delayed the purge by %v", took)
 		}
 	})
+}
+
+// In simulated time only a timer takes time, so a call that takes none has waited for no timeout and no batch.
+func TestCallsThatNeedAQuietFollowerWaitForNoTimer(t *testing.T) {
+	for name, disturb := range map[string]func(*testCluster, *gateway){
+		"m1 is lost": func(c *testCluster, _ *gateway) {
+			c.calls.block(address(1)+peerpb.Peer_Send_FullMethodName, errBlocked)
+		},
+		"m2 is lost": func(c *testCluster, _ *gateway) {
+			c.calls.block(address(2)+peerpb.Peer_Send_FullMethodName, errBlocked)
+		},
+		"it sends outcomes": func(_ *testCluster, g *gateway) {
+			g.calls.block(storeAddress(0)+storepb.Store_Outcomes_FullMethodName, errBlocked)
+		},
+		"it has the primary": func(c *testCluster, _ *gateway) {
+			c.members[0].stopLessor()
+			time.Sleep(10 * time.Second) // simulated; a follower's lessor becomes primary
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withBus(t, 3, func(t *testing.T, c *testCluster) {
+				g := c.gateway(t, pinnedTo("m0"))
+				client := g.client(t)
+				// The loss of the primary lessor's member would need a takeover, which does wait for a timer.
+				eventually(t, "the leader's lessor is primary", func() bool { return slices.Equal(c.primaries(t), []int{0}) })
+				writeUntilQuiet(t, g.conn(t), g)
+				disturb(c, g)
+				defer c.calls.unblock()
+				began := time.Now()
+				put(t, g.conn(t), "k", "v")
+				lease, err := client.Grant(testContext(t), 60)
+				check(t, err)
+				_, err = client.KeepAliveOnce(testContext(t), lease.ID)
+				check(t, err)
+				if took := time.Since(began); took != 0 {
+					t.Errorf("a put, a grant and a keep-alive took %v", took)
+				}
+			})
+		})
+	}
 }
