@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 func (c *composed) buildTree() {
 	builds.Lock()
 	defer builds.Unlock()
-	builds.tree.Do(func() { c.buildAndKeep(repository, "tree") })
+	builds.tree.Do(func() { c.buildAndKeep(repository, treeVersion) })
 }
 
 // buildRelease returns a clone of a release with its programs. All tests share the clone, so they must not change it.
@@ -52,8 +52,14 @@ func (c *composed) buildRelease(r release) string {
 	return builds.clones[r]
 }
 
+// treeVersion stands for the version of the working tree.
+const treeVersion = "tree"
+
+// keptImage returns the name of the image that buildAndKeep makes of a version.
+func keptImage(version string) string { return fmt.Sprintf("quartet-test:%d-%s", os.Getpid(), version) }
+
 func (c *composed) buildAndKeep(clone, version string) {
-	image := fmt.Sprintf("quartet-test:%d-%s", os.Getpid(), version)
+	image := keptImage(version)
 	builds.images = append(builds.images, image)
 	script, err := filepath.Abs(filepath.Join(clone, "deploy/docker/build.sh"))
 	c.must(err)

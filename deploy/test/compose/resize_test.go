@@ -68,7 +68,7 @@ func TestResizeBesideFaults(t *testing.T) {
 	})
 	c.step("shrink beside a member at another URL", c.shrinkBesideAnotherURL)
 	c.step("shrink after a stop", func() {
-		c.selectMembers(5)
+		c.resize(5)
 		c.compose("down")
 		c.resize(3)
 	})
