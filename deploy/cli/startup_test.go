@@ -242,33 +242,25 @@ func TestStartsLikeEtcd(t *testing.T) {
 
 // start runs a program until it exits or is healthy.
 func (c startCase) start(t *testing.T, program string) (status int, output string) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
 	dir := t.TempDir()
 	args, env, client := c.prepare(t, dir)
-	var out strings.Builder
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, append([]string{"LANG=C"}, env...), &out, &out
-	if err := cmd.Start(); err != nil {
+	cmd := exec.Command(program, args...)
+	cmd.Dir = dir
+	cmd.Env = append([]string{"LANG=C"}, env...)
+	child, err := harness.Spawn(cmd, filepath.Join(t.TempDir(), "output"))
+	if err != nil {
 		t.Fatal(err)
 	}
-	exited := make(chan error, 1)
-	go func() { exited <- cmd.Wait() }()
-	for poll := time.Tick(50 * time.Millisecond); ; {
-		select {
-		case <-exited:
-			if ctx.Err() != nil {
-				t.Fatalf("%s neither served nor exited:\n%s", program, &out)
-			}
-			return cmd.ProcessState.ExitCode(), out.String()
-		case <-poll:
-		}
+	defer child.Kill()
+	for deadline := time.Now().Add(2 * time.Minute); !child.Exited(); time.Sleep(50 * time.Millisecond) {
 		if isHealthy(client) {
-			_ = cmd.Process.Kill() // it may have exited
-			<-exited
-			return serves, out.String()
+			return serves, child.Output()
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("%s neither served nor exited:\n%s", program, child.Output())
 		}
 	}
+	return cmd.ProcessState.ExitCode(), child.Output()
 }
 
 func isHealthy(addr string) bool {

@@ -5,20 +5,21 @@
 package release
 
 import (
-	"context"
+	"errors"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/testcache"
 	"github.com/quartet-kv/quartet/services/lib/version"
 )
 
-// waitTimeout limits the start and the stop of a server, and each request.
+// waitTimeout limits the start of a server, and each request.
 const waitTimeout = 2 * time.Minute
 
 func TestChangelogBeginsWithThisRelease(t *testing.T) {
@@ -46,31 +47,22 @@ func clone(t *testing.T) string {
 	return dir
 }
 
-// start starts a server. The returned function stops it with SIGTERM and returns the result of cmd.Wait.
+// start starts a server. The returned function stops it with SIGTERM, and fails unless it exits with status 0.
 // The server's output is logged if the test fails.
 func start(t *testing.T, env []string, argv ...string) (stop func() error) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	var output strings.Builder
-	cmd.Env, cmd.Dir, cmd.Stdout, cmd.Stderr = env, t.TempDir(), &output, &output
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
-	cmd.WaitDelay = waitTimeout
-	t.Cleanup(cancel)
-	must(t, cmd.Start())
-	stop = sync.OnceValue(func() error {
-		cancel()
-		if err := cmd.Wait(); !cmd.ProcessState.Success() {
-			return err
-		}
-		return nil
-	})
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Env = env
+	cmd.Dir = t.TempDir()
+	child, err := harness.Spawn(cmd, filepath.Join(t.TempDir(), "output"))
+	must(t, err)
 	t.Cleanup(func() {
-		if err := stop(); t.Failed() {
-			t.Logf("%v: %v\n%s", argv, err, &output)
+		child.Kill()
+		if t.Failed() {
+			t.Logf("%v:\n%s", argv, child.Output())
 		}
 	})
-	return stop
+	return func() error { return errors.Join(child.Signal(syscall.SIGTERM), child.Wait(t.Context())) }
 }
 
 func run(t *testing.T, argv ...string) string {

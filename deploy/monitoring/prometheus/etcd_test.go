@@ -196,12 +196,15 @@ func startPrometheus(t *testing.T, endpoints []string) prometheus {
 		t.Fatal(err)
 	}
 	p := prometheus{ports.Loopback(port)}
-	cmd := exec.CommandContext(t.Context(), program, "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+p.address, "--log.level=error")
-	cmd.Stderr = os.Stderr
-	if err := cmd.Start(); err != nil {
+	cmd := exec.Command(program, "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+p.address, "--log.level=error")
+	child, err := harness.Spawn(cmd, filepath.Join(dir, "output"))
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = cmd.Wait() }) // killed, with the test's context
+	t.Cleanup(func() {
+		child.Kill()
+		t.Log(child.Output())
+	})
 	return p
 }
 

@@ -1,9 +1,10 @@
 package acceptance
 
 import (
-	"bufio"
+	"errors"
 	"net/netip"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"syscall"
@@ -54,26 +55,19 @@ func TestWithoutTLSOnlyThisMachine(t *testing.T) {
 	}, harness.Split)
 }
 
-// serveBriefly stops a daemon once it serves other daemons, and returns where, and all that it said.
+// serveBriefly stops a daemon once it serves other daemons. It returns the daemon's address and its log.
 func serveBriefly(t *testing.T, program string, args []string) (addr netip.Addr, log string) {
 	t.Helper()
-	cmd := exec.CommandContext(testContext(t), program, args...)
-	out, err := cmd.StderrPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
+	child, err := harness.Spawn(exec.Command(program, args...), filepath.Join(t.TempDir(), "output"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for lines := bufio.NewScanner(out); lines.Scan(); {
-		log += lines.Text() + "\n"
-		if found := servingAt.FindStringSubmatch(lines.Text()); found != nil {
-			addr = netip.MustParseAddrPort(found[1]).Addr()
-			_ = cmd.Process.Signal(syscall.SIGTERM) // Wait tells
-		}
-	}
-	if err := cmd.Wait(); err != nil {
+	defer child.Kill()
+	eventually(testContext(t), t, "the daemon serves", func() bool { return child.Exited() || servingAt.MatchString(child.Output()) })
+	err = errors.Join(child.Signal(syscall.SIGTERM), child.Wait(testContext(t)))
+	log = child.Output()
+	if err != nil {
 		t.Fatalf("%v: %v\n%s", args, err, log)
 	}
-	return addr, log
+	return netip.MustParseAddrPort(servingAt.FindStringSubmatch(log)[1]).Addr(), log
 }

@@ -135,11 +135,11 @@ func (o *observed) startPrometheus(targets map[string]string) {
 	o.must(nil, os.WriteFile(filepath.Join(dir, "alerts.yml"), regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAll(rules, nil), 0o600))
 	o.must(nil, os.WriteFile(filepath.Join(dir, "prometheus.yml"), []byte(config), 0o600))
 	o.prometheus = o.freeAddress()
-	server := exec.CommandContext(o.t.Context(), lookPath(o.t, "prometheus"),
-		"--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+o.prometheus)
+	server := exec.Command(lookPath(o.t, "prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address="+o.prometheus)
 	server.Dir = dir
-	o.must(nil, server.Start())
-	o.t.Cleanup(func() { _ = server.Wait() }) // the test's context has killed it
+	child, err := harness.Spawn(server, filepath.Join(dir, "output"))
+	o.must(child, err)
+	o.t.Cleanup(child.Kill)
 }
 
 func (o *observed) expectFailure(f failure) {

@@ -4,12 +4,14 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/quartet-kv/quartet/deploy/internal/harness"
 	"github.com/quartet-kv/quartet/deploy/internal/ports"
 )
 
@@ -58,11 +60,14 @@ func Versity(t testing.TB, kind BucketKind) Gateway {
 	port, err := ports.Free(1)
 	must(err)
 	address := ports.Loopback(port)
-	cmd := exec.CommandContext(t.Context(), program, "--port", address, "--quiet", "posix", "--versioning-dir", t.TempDir(), t.TempDir())
+	cmd := exec.Command(program, "--port", address, "--quiet", "posix", "--versioning-dir", t.TempDir(), t.TempDir())
 	cmd.Env = []string{"ROOT_ACCESS_KEY=" + accessKey, "ROOT_SECRET_KEY=" + secretKey}
-	cmd.Stderr = t.Output()
-	must(cmd.Start())
-	t.Cleanup(func() { _ = cmd.Wait() }) // The end of the test's context kills the process.
+	child, err := harness.Spawn(cmd, filepath.Join(t.TempDir(), "output"))
+	must(err)
+	t.Cleanup(func() {
+		child.Kill()
+		t.Log(child.Output())
+	})
 	must(awaitListener(address))
 
 	t.Setenv("AWS_ACCESS_KEY_ID", accessKey)
