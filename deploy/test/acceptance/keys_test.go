@@ -143,7 +143,7 @@ func initialKeysFlag(t *testing.T) string {
 // TestInitialKeysPrecedeTheFirstClient has a client that is already waiting with a write when a wiped cluster starts.
 func TestInitialKeysPrecedeTheFirstClient(t *testing.T) {
 	t.Parallel()
-	onFresh(t, harness.Options{Members: 2, Args: []string{initialKeysFlag(t)}}, func(t *testing.T, tg *target) {
+	onFresh(t, harness.Options{Args: []string{initialKeysFlag(t)}}, func(t *testing.T, tg *target) {
 		u := newUsers(t, tg)
 		u.must(tg.client.Txn(u.ctx).Then(clientv3.OpPut("a", "edited"), clientv3.OpDelete("b")).Commit())
 		u.must(nil, tg.Halt(u.ctx))

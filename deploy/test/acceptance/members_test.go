@@ -162,6 +162,7 @@ func waitVoters(t *testing.T, tg *target, n int) {
 // to nothing to do with it.
 func TestMembersBeyondTheLog(t *testing.T) {
 	tier.Slow.Require(t)
+	dependsOnEngine(t)
 	t.Parallel()
 	const values, valueBytes = 100, 128 << 10
 	opts := harness.Options{Members: 3, Args: []string{"--log-lag-bytes=0", "--snapshot-catchup-entries=50"}}

@@ -16,6 +16,7 @@ import (
 )
 
 func TestRestoredMembershipOverridesTheFlagsOfTheStart(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	quartet, ctx := quartetProgram(t), patientContext(t)
 	s := &swap{t: t, target: startFresh(t, harness.Options{Kind: harness.Compact})}
@@ -89,6 +90,7 @@ func TestSnapshotStatus(t *testing.T) {
 }
 
 func TestRestoredMemberStartsWithForceNewCluster(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "saved"))
 	for _, flags := range [][]string{nil, {"--name=m1"}} {
@@ -102,6 +104,7 @@ func TestRestoredMemberStartsWithForceNewCluster(t *testing.T) {
 
 // The emptied member bootstraps epoch 1 with the IDs of the restored cluster, which has a later epoch.
 func TestEmptiedMemberOfARestoredClusterExits(t *testing.T) {
+	dependsOnEngine(t)
 	t.Parallel()
 	dir := t.TempDir()
 	file := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "saved"))

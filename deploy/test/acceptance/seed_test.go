@@ -43,6 +43,7 @@ func moveDataAside(t *testing.T, dataDir string) {
 }
 
 func TestMemberRestoredFromOtherDataIsRefused(t *testing.T) {
+	dependsOnEngine(t)
 	requireTargets(t, harness.Compact)
 	t.Parallel()
 	right := writeEtcdDB(t, filepath.Join(t.TempDir(), "db"), etcdPut(2, "k", "right"))

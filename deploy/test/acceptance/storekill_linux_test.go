@@ -26,6 +26,9 @@ func TestKillDuringStoreMaintenance(t *testing.T) {
 	if tier.Large.Selected() {
 		rounds = 30
 		keys = 30_000
+	} else if tier.Release.Selected() {
+		rounds = 8
+		keys = 10_000
 	}
 	requireTargets(t, harness.Compact)
 	for _, engine := range []string{"badger", "pebble"} {

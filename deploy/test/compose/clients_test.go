@@ -20,24 +20,29 @@ const (
 	putSlow      = time.Second // such puts are logged
 	leaseSeconds = 10
 	writerCount  = 4
-	// sendDelay limits the rate of the writers. Unlike a pause between puts, it leaves a put in flight whenever a connection is cut.
-	sendDelay = 25 * time.Millisecond
+	// These delays limit the rate of the writers. Unlike a pause between puts, they leave a put in flight whenever a
+	// connection is cut. With the shorter one, a daemon that stops also holds puts more often.
+	sendDelay     = 25 * time.Millisecond
+	busySendDelay = 5 * time.Millisecond
 )
 
-// distantConn delays each write by sendDelay.
-type distantConn struct{ net.Conn }
+// distantConn delays each write.
+type distantConn struct {
+	net.Conn
+	delay time.Duration
+}
 
 func (d distantConn) Write(b []byte) (int, error) {
-	time.Sleep(sendDelay)
+	time.Sleep(d.delay)
 	return d.Conn.Write(b)
 }
 
-func dialDistant(ctx context.Context, address string) (net.Conn, error) {
+func (c *composed) dialDistant(ctx context.Context, address string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
-	return distantConn{conn}, nil
+	return distantConn{conn, c.sendDelay}, nil
 }
 
 // startClients writes, watches and holds a lease. The result stops the clients. A failed put, a lost lease and a missed
@@ -45,7 +50,7 @@ func dialDistant(ctx context.Context, address string) (net.Conn, error) {
 func (c *composed) startClients(config clientv3.Config) (finish func()) {
 	config.Logger = zap.NewNop()
 	config.DialTimeout = writeWithin
-	config.DialOptions = []grpc.DialOption{grpc.WithContextDialer(dialDistant)}
+	config.DialOptions = []grpc.DialOption{grpc.WithContextDialer(c.dialDistant)}
 	cl, err := clientv3.New(config)
 	c.must(err)
 	ctx, cancel := context.WithCancel(c.ctx)

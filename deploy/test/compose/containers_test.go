@@ -70,6 +70,8 @@ type composed struct {
 	name    string
 	first   int    // port
 	exports string // see follow
+
+	sendDelay time.Duration // of startClients
 }
 
 // TestCompose starts the cluster that docker-compose.yml describes, with an image
@@ -293,7 +295,7 @@ func (c *composed) accept() {
 	for _, gateway := range c.containers("gatewayd") {
 		endpoints = append(endpoints, strings.TrimSpace(c.docker("port", gateway, "2379")))
 	}
-	c.run("env", "QUARTET_TESTS=slow,etcdctl", "go", "test", "-vet=off", "-count=1", "./deploy/test/acceptance",
+	c.run("env", "QUARTET_TESTS=slow,etcdctl,etcd", "go", "test", "-vet=off", "-count=1", "./deploy/test/acceptance",
 		"-skip=TestEtcdctl/running/script/cluster", "-endpoints="+strings.Join(endpoints, ","))
 	c.t.Logf("acceptance suite: %v", time.Since(began).Round(time.Second))
 }
@@ -329,6 +331,7 @@ func newComposed(t *testing.T) *composed {
 	}
 	c := &composed{t: t, ctx: ctx, root: repository, program: findCompose(t), name: fmt.Sprintf("quartet%d", first), first: first}
 	c.image = "quartet-test:" + c.name
+	c.sendDelay = sendDelay
 	c.env, c.dir = os.Environ(), t.TempDir()
 	c.set("COMPOSE_PROJECT_NAME", c.name)
 	c.set("QUARTET_ENV_FILE", "none") // the check must not read the developer's .env

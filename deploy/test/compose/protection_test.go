@@ -28,7 +28,8 @@ func TestProtectedCluster(t *testing.T) {
 	c.step("auth and TLS", c.enableAuthAndTLS)
 	c.step("client certificates", c.requireClientCertificates)
 	c.step("drills", func() {
-		if out := c.shell(c.blocks("Run drills")[1]); strings.Count(out, "The cluster is healthy") != 2 {
+		out := c.shell(c.blocks("Run drills")[1] + "make drill leader partition gateway compaction HOLD_SECONDS=0")
+		if strings.Count(out, "The cluster is healthy") != len(allDrills) {
 			c.t.Errorf("the drills printed:\n%s", out)
 		}
 	})

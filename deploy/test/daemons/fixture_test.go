@@ -167,7 +167,8 @@ func (c *testCluster) start(t *testing.T, size int) *testCluster {
 	}
 	for _, m := range c.members {
 		t.Cleanup(m.stopLessor) // the lessors stop first, because closing a session needs a quorum
-		eventually(t, "the member has an ID", func() bool { // with selfHeal, it first asks its peers
+		// With selfHeal, a member asks its peers before it takes an ID.
+		eventually(t, "the member has an ID", func() bool {
 			m.id, _ = m.consensus.Membership()
 			return m.id != 0
 		})

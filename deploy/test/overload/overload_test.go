@@ -27,7 +27,7 @@ const (
 	// A load has arrived once responses and memory have not grown for quietTime, or after arrivalMax. These two times
 	// affect only the strength of a load.
 	quietTime  = 1500 * time.Millisecond
-	arrivalMax = 15 * time.Second
+	arrivalMax = 45 * time.Second
 	pollEvery  = 20 * time.Millisecond
 
 	manyConnections = 1000

@@ -32,10 +32,10 @@ func table() []row {
 	manyWatchers.frozen = true // on a busy machine, some of these clients read less than 16 KiB in 5 s
 	one := func(l load) []load { return []load{l} }
 	return []row{
-		{name: "stalled-history-small", sample: "gateway/grpc-conns", loads: one(stalledInHistory(8000, 400, 101))},
+		{name: "stalled-history-small", sample: "member/grpc-conns", loads: one(stalledInHistory(8000, 400, 101))},
 		{name: "stalled-history-large", sample: "member/grpc-streams", loads: one(stalledInHistory(24, 256<<10, 101))},
 		{name: "stalled-history-burst", sample: "gateway/grpc-proxy", loads: one(stalledInHistory(24, 256<<10, 1))},
-		{name: "stalled-live", sample: "gateway/grpc-conns", loads: one(stalledUnderWrites())},
+		{name: "stalled-live", sample: "member/grpc-conns", loads: one(stalledUnderWrites())},
 		{name: "stalled-large-revision", sample: "member/json-streams", loads: one(stalledInLargeRevision())},
 		{name: "watch-streams", sample: "member/json-sockets", loads: one(idleWatchers(50_000, 1))},
 		{name: "watchers", sample: "gateway/grpc-conns", loads: one(idleWatchers(40, 40_000))},
@@ -74,8 +74,8 @@ func table() []row {
 		{name: "unread-range-streams", sample: "member/grpc-proxy", loads: one(unread(2000, 80, rangeStream.with(listAll))), only: "grpc"},
 		{name: "unread-snapshots", sample: "gateway/json-sockets", loads: one(unread(1000, 80, snapshot.with(&pb.SnapshotRequest{})))},
 
-		{name: "compactions", sample: "gateway/grpc-conns", loads: one(physicalCompactions())},
-		{name: "hashes", sample: "member/json-conns", loads: one(hashes())},
+		{name: "compactions", sample: "full-member/grpc-conns", loads: one(physicalCompactions())},
+		{name: "hashes", sample: "full-member/json-conns", loads: one(hashes())},
 
 		{name: "console-events", sample: "gateway/json-conns", loads: one(consoleEvents()), only: "json-conns"},
 		{name: "console-values", sample: "full-gateway/json-conns", only: "json-conns", loads: []load{

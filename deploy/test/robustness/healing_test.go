@@ -1,6 +1,7 @@
 package robustness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,7 @@ const (
 	scriptWithin = 10 * time.Minute
 	// scriptPause limits the clients to about 100 calls per second. A script needs calls in flight, but no saturation.
 	scriptPause = 60 * time.Millisecond
+	busyPause   = 4 * time.Millisecond
 	waitsLine   = "this member has no usable Raft log and waits"
 )
 
@@ -40,11 +42,11 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// runScript runs a scripted trial under a light load, and fails the test for each finding.
+// runScript runs a scripted trial, by default under a light load, and fails the test for each finding.
 func runScript(t *testing.T, scripted trial) {
 	scripted.bins = binaries
 	scripted.lasts = scriptWithin
-	scripted.pause = scriptPause
+	scripted.pause = cmp.Or(scripted.pause, scriptPause)
 	for _, finding := range run(t, scripted) {
 		t.Error(finding)
 	}
@@ -81,7 +83,7 @@ func leaderOf(t *testing.T, s *scene) harness.Member {
 func TestWipedMembersHeal(t *testing.T) {
 	tier.Release.Require(t)
 	t.Parallel()
-	inBothModes(t, trial{script: func(t *testing.T, s *scene) {
+	inBothModes(t, trial{pause: busyPause, script: func(t *testing.T, s *scene) {
 		for _, m := range s.Members() {
 			must(t, s.wipe(m.Name, false))
 		}
