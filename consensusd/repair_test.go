@@ -1,6 +1,7 @@
 package consensusd_test
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -179,6 +180,39 @@ func TestLogDoesNotCompleteASupersededStore(t *testing.T) {
 	if err != nil || r.Last != uint64(m.store.position().Index) {
 		t.Errorf("the next recovery returned %+v, %v, but the log has every entry", r, err)
 	}
+}
+
+// The intact part of the log ends before the recovery, so it has an earlier epoch than the member's store.
+func TestRepairOfDamageThatPrecedesAForcedRecovery(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	m := c.leader()
+	propose(t, m, "damaged")
+	m.halt()
+	_, err := consensusd.ForceNewCluster(m.cfg.DataDir, m.store.describe(), discard)
+	m.must(err)
+	m.start()
+	propose(t, c.leader(), "later")
+	m.halt()
+	raw, err := os.ReadFile(m.segment())
+	m.must(err)
+	m.must(os.WriteFile(m.segment(), bytes.Replace(raw, []byte("damaged"), []byte("DAMAGED"), 1), 0o600))
+
+	foreign := m.store.describe()
+	foreign.ClusterId = 1
+	restored := m.store.describe()
+	restored.Origin = logid.Origin{Epoch: 2, Seed: 7}.Proto()
+	for _, store := range []*consensuspb.DeliverStart{foreign, restored} {
+		_, err = consensusd.RepairLog(m.cfg.DataDir, store, discard, nil)
+		if err == nil || !strings.Contains(err.Error(), "different history") {
+			t.Fatalf("with the store %v, the repair returned %v", store, err)
+		}
+	}
+	r, err := consensusd.RepairLog(m.cfg.DataDir, m.store.describe(), discard, nil)
+	if err != nil || !r.StoreOnly {
+		t.Fatalf("the repair returned %+v, %v", r, err)
+	}
+	m.requirePayloads(t, "damaged", "later")
 }
 
 func TestRepairRefusesAStoreThatDoesNotFit(t *testing.T) {

@@ -131,6 +131,9 @@ func RepairLog(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger
 		return r, err
 	}
 	damage, err := raftlog.Salvage(o, repaired.Dir)
+	if errors.Is(err, raftlog.ErrNotExist) {
+		return r, fmt.Errorf("%w; check --data-dir. If the log is lost, first start the member with its usual flags, and follow its error", err)
+	}
 	if err != nil {
 		return r, err
 	}
@@ -160,12 +163,14 @@ func repair(l *raftlog.Log, marker *bootstrap.Marker, damage error, store *conse
 	lost, at := marker.CheckLog(true) != nil, logid.FromProto(store.GetAfter())
 	// A log that was created after a loss has another history than the store.
 	replaced := lost && !at.IsZero() && !id.Foreign(store)
+	// Damage can hide a forced recovery, which has taken the store to a later epoch.
+	recovered := damage != nil && uint64(at.Epoch) > id.Epoch && !id.Foreign(store) && !id.Rejects(store)
 	switch {
 	case err != nil:
 		return r, err
 	case lost && store == nil:
 		return r, errors.New("the log has lost entries, and there is no store to recover from; check the store's directory")
-	case f == deliver.OtherHistory && !replaced:
+	case f == deliver.OtherHistory && !replaced && !recovered:
 		return r, errOtherHistory
 	case f == deliver.Gap && (lost || damage != nil):
 		return r, errors.New("nothing was changed, because the store lacks entries that the log no longer has. Check the store's directory, " +
@@ -303,7 +308,7 @@ func InspectLog(dataDir string, log *slog.Logger, report progress.Func) (info Lo
 }
 
 // ReadLogAfterStore calls each with every entry after the position of the member's store, committed or not. The member
-// must be stopped. The error wraps ErrIncomplete if the log no longer has all these entries.
+// must be stopped. If the log no longer has all these entries, each gets the others, and the error wraps ErrIncomplete.
 func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slog.Logger, each func(*consensuspb.Entry) error) (err error) {
 	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
 	if err != nil {
