@@ -329,19 +329,9 @@ func ReadLogAfterStore(dataDir string, store *consensuspb.DeliverStart, log *slo
 	case deliver.StoreAhead: // a store follows other members once its consensusd has stopped
 		return nil
 	case deliver.Gap, deliver.TooOld:
-		return ErrIncomplete
+		return errors.Join(eachEntry(l, store.GetAfter().GetIndex(), each), ErrIncomplete)
 	}
 	return errors.New("the log does not continue the store")
-}
-
-// ReadLog calls each with the payload, which may be empty, of every retained entry after an index. The member must be stopped.
-func ReadLog(dataDir string, after uint64, log *slog.Logger, each func(payload []byte) error) (err error) {
-	l, err := raftlog.Open(raftlog.Options{Dir: dataDir, Log: log})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, l.Close()) }()
-	return eachEntry(l, after, func(e *consensuspb.Entry) error { return each(e.Payload) })
 }
 
 // eachEntry calls each with every entry after an index, in the form in which a store receives it.

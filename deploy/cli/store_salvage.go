@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/quartet-kv/quartet/consensusd"
 	"github.com/quartet-kv/quartet/deploy/internal/bar"
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/proto/logpb"
 	"github.com/quartet-kv/quartet/services/lib/commands"
 	"github.com/quartet-kv/quartet/services/lib/daemon"
@@ -37,7 +39,7 @@ daemons, set --log-dir to list these requests.`,
 			result, err := offline.Salvage(f.dir, f.engine, o, daemon.NewLog("warn"), b.Report)
 			b.Clear()
 			if err == nil {
-				f.listLogged(cmd.OutOrStdout(), result.Index)
+				f.listLogged(cmd.OutOrStdout(), result.Position)
 				printSalvaged(cmd.OutOrStdout(), result, o.File)
 			}
 			return err
@@ -78,14 +80,17 @@ Keep the old directory. Restore to a new one, with the member's --name and --ini
 `, state, strings.ReplaceAll(file, "'", `'\''`))
 }
 
-// listLogged lists the writes that the member's Raft log has after an index. They are not applied, because
+// listLogged lists the writes that the member's Raft log has after the store's position. They are not applied, because
 // their results can depend on lost keys.
-func (f *storeFlags) listLogged(out io.Writer, after uint64) {
+func (f *storeFlags) listLogged(out io.Writer, store *consensuspb.DeliverStart) {
 	dir, err := f.findLog()
 	if err == nil {
-		err = consensusd.ReadLog(dir, after, daemon.NewLog("warn"), func(payload []byte) error { return listBatch(out, payload) })
+		err = consensusd.ReadLogAfterStore(dir, store, daemon.NewLog("warn"), func(e *consensuspb.Entry) error { return listBatch(out, e.Payload) })
 	}
-	if err != nil {
+	after := store.GetAfter().GetIndex()
+	if errors.Is(err, consensusd.ErrIncomplete) {
+		fmt.Fprintf(out, "WARNING: the snapshot may lack the writes after log index %d, and the Raft log no longer has all of them.\n", after)
+	} else if err != nil {
 		fmt.Fprintf(out, "WARNING: the snapshot may lack the writes after log index %d, which cannot be listed: %v\n", after, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/quartet-kv/quartet/proto/consensuspb"
 	"github.com/quartet-kv/quartet/services/lib/auth"
 	"github.com/quartet-kv/quartet/services/lib/durable"
 	"github.com/quartet-kv/quartet/services/lib/progress"
@@ -38,8 +39,8 @@ type SalvageOptions struct {
 type Salvaged struct {
 	// Keys and Revision are those of the snapshot.
 	Keys, Revision int64
-	// Index is the log index of the last checkpoint, or 0 if it is unknown. The snapshot may lack later entries.
-	Index uint64
+	// Position is the readable part of what the function Position returns. The snapshot may lack later entries.
+	Position *consensuspb.DeliverStart
 	// Lost and Uncertain count the lines of the list. The snapshot includes the uncertain items.
 	Lost, Uncertain int64
 	// Incomplete is true if items may be missing that the list does not name.
@@ -75,6 +76,7 @@ func Salvage(dataDir, engineName string, o SalvageOptions, log *slog.Logger, rep
 
 	report.Report("writing the snapshot", 0, 0)
 	s, part := salvager{list: bufio.NewWriter(o.List)}, filepath.Join(temporary, "snapshot")
+	s.Position = &consensuspb.DeliverStart{After: rows.Position.Log.Proto()}
 	s.Revision = max(rows.Revision, mvcc.FirstRevision) + 1 // the loss is a change
 	err = etcdfile.WriteCurrent(part, s.Revision, func(add func(engine.Row) error) error {
 		s.add = add
@@ -89,7 +91,7 @@ func Salvage(dataDir, engineName string, o SalvageOptions, log *slog.Logger, rep
 	if err := durable.Rename(part, o.File); err != nil {
 		return result, err
 	}
-	s.Incomplete, s.Index = rows.Incomplete, uint64(rows.Position.Log.Index)
+	s.Incomplete = rows.Incomplete
 	return s.Salvaged, nil
 }
 
@@ -108,6 +110,7 @@ type salvager struct {
 func (s *salvager) take(r engine.Row, verdict rowstore.Verdict) (err error) {
 	kind := r.Key[0]
 	if kind != row.PrefixKey && kind != row.PrefixLease && kind != row.PrefixAuth {
+		s.identify(r)
 		return nil // a restore derives or drops the other rows
 	}
 	switch verdict {
@@ -135,6 +138,20 @@ func (s *salvager) take(r engine.Row, verdict rowstore.Verdict) (err error) {
 		s.hasRoot = true
 	}
 	return s.add(r)
+}
+
+// identify notes the IDs of the cluster and of the history, if the row has one. An unreadable ID stays unknown.
+func (s *salvager) identify(r engine.Row) {
+	switch string(r.Key) {
+	case string(row.MetaKey()):
+		if meta, err := row.DecodeMeta(r.Value); err == nil {
+			s.Position.ClusterId = meta.ClusterID
+		}
+	case string(row.HistoryIDKey()):
+		if history, err := row.DecodeHistoryID(r.Value); err == nil && uint64(history.Epoch) == s.Position.After.GetEpoch() {
+			s.Position.History = history.ID
+		}
+	}
 }
 
 // finishAuth writes the authentication settings. Authentication is enabled unless it is known to be off.

@@ -38,6 +38,23 @@ func (f *fixture) requireOutput(fails bool, want string, args ...string) {
 	f.must(expect(fails == (err != nil) && strings.Contains(fmt.Sprint(out, err), want), "%v printed %q and returned %v, want %q", args, out, err, want))
 }
 
+// The manual tells the operator to repeat the listed writes.
+func TestSalvageListsNoWriteOfAnotherCluster(t *testing.T) {
+	tier.Slow.Require(t)
+	f, m := killedWithLoggedWrite(t, func(*fixture) []string { return nil })
+	first := filepath.Join(f.Dir(), "first")
+	f.must(os.Rename(m.path(""), first))
+	m.start()
+	for range 10 {
+		m.put(key, current)
+	}
+	m.kill()
+	out, err := f.Quartet(t.Context(), "store", "salvage", filepath.Join(f.Dir(), "salvaged.db"),
+		"--data-dir", filepath.Join(first, "store"), "--log-dir", m.path("consensus"))
+	refused := strings.Contains(out, "does not continue the store") && !strings.Contains(out, "logged put")
+	f.must(expect(err == nil && refused, "the salvage returned %v and printed %s", err, out))
+}
+
 func TestStoreSnapshotOmitsNoLoggedWrite(t *testing.T) {
 	tier.Slow.Require(t)
 	f, m := killedWithLoggedWrite(t, func(f *fixture) []string { return []string{"--wal-dir=" + filepath.Join(f.Dir(), "wal")} })
