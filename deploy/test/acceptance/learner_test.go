@@ -39,23 +39,15 @@ const (
 	errTooManyLearners = "error FailedPrecondition: etcdserver: too many learner members in cluster"
 )
 
-// TestLearners has two learners (one on etcd) beside a voter, as many as are allowed: errors,
-// what a learner serves and what only with leave of its operator, and how it comes to vote.
-// An etcd, which may lose a change of members, runs this test only as the only target.
+// TestLearners adds the maximum number of learners to a single voter. It checks the errors, which are etcd's, the requests
+// that a learner serves, and its promotion. It omits etcd, which drops some membership changes at random.
 func TestLearners(t *testing.T) {
 	t.Parallel()
-	kinds := []harness.Kind{harness.Compact, harness.Split}
-	if onlyTarget(harness.Etcd37) {
-		kinds = append(kinds, harness.Etcd37)
-	}
 	onFresh(t, harness.Options{Members: 1}, func(t *testing.T, tg *target) {
-		allowed := 1
-		if tg.Kind().Quartet() {
-			allowed = 2
-			tg.restartWith(t, "consensusd", 1, "--max-learners=2")
-			if err := tg.WaitReady(testContext(t)); err != nil { // after a slow restart, the gateway briefly refuses calls
-				t.Fatal(err)
-			}
+		const allowed = 2
+		tg.restartWith(t, "consensusd", 1, "--max-learners=2")
+		if err := tg.WaitReady(testContext(t)); err != nil { // after a slow restart, the gateway briefly refuses calls
+			t.Fatal(err)
 		}
 		cluster := pb.NewClusterClient(tg.conn)
 		nobody, err := cluster.MemberAdd(testContext(t), &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}, IsLearner: true})
@@ -85,10 +77,8 @@ func TestLearners(t *testing.T) {
 			t.Errorf("add one more: %s", got)
 		}
 		learnerRefuses(t, tg, learners[0])
-		if tg.Kind().Quartet() {
-			tg.restartWith(t, "gatewayd", 2, "--learner-watches")
-			learnerWatches(t, tg, learners[0])
-		}
+		tg.restartWith(t, "gatewayd", 2, "--learner-watches")
+		learnerWatches(t, tg, learners[0])
 
 		// By hand, as soon as it is in sync, and only once.
 		id := statusOf(t, tg.client, learners[0].Endpoint).Header.MemberId
@@ -102,7 +92,7 @@ func TestLearners(t *testing.T) {
 		if got, want := promote(id), "error FailedPrecondition: etcdserver: can only promote a learner member"; got != want {
 			t.Errorf("promote a voter: %s", got)
 		}
-	}, kinds...)
+	}, harness.Compact, harness.Split)
 }
 
 // learnerRefuses expects of a learner what etcd's serves, and that it says what it is.
@@ -127,7 +117,7 @@ func learnerRefuses(t *testing.T, tg *target, m harness.Member) {
 			break
 		}
 	}
-	if got := header.Get(gatewayd.FromLearner); tg.Kind().Quartet() && (len(got) != 1 || got[0] != "true") {
+	if got := header.Get(gatewayd.FromLearner); len(got) != 1 || got[0] != "true" {
 		t.Errorf("a learner's answer has the metadata %v", header)
 	}
 	for name, call := range map[string]func(context.Context) error{

@@ -18,13 +18,11 @@ import (
 	"github.com/quartet-kv/quartet/proto/consensuspb"
 )
 
-// TestMemberErrors asks for changes of the membership that cannot be, and that
-// change nothing. An etcd loses such a question now and then, or finds a voter out of
-// sync, so it runs this test only as the only target.
+// TestMemberErrors requests invalid changes of the membership, which must change nothing. The errors are etcd's.
 func TestMemberErrors(t *testing.T) {
 	onEach(t, func(t *testing.T, tg *target) {
-		if !tg.Kind().Quartet() && !onlyTarget(tg.Kind()) {
-			t.Skip("etcd drops a membership change that comes beside another")
+		if !tg.Kind().Quartet() {
+			t.Skip("etcd drops some of these requests at random")
 		}
 		ctx := testContext(t)
 		cluster := pb.NewClusterClient(tg.conn)

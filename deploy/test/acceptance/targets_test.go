@@ -164,9 +164,6 @@ func (s *suite) stopShared() {
 
 func inCI() bool { return os.Getenv("CI") == "true" }
 
-// onlyTarget reports whether the run has this target and no other.
-func onlyTarget(kind harness.Kind) bool { return slices.Equal(current.kinds, []harness.Kind{kind}) }
-
 // onEach runs a test on the shared clusters of all targets at the same time. The test itself must not be parallel.
 func onEach(t *testing.T, test func(*testing.T, *target)) {
 	t.Helper()
