@@ -19,7 +19,6 @@ import (
 // TestKeptCluster follows the guide through a backup in each place, an undo, and each kind of restore.
 func TestKeptCluster(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.copyClone()
 	c.shell(c.blocks("Compact and back up")[0])

@@ -80,7 +80,6 @@ exec "$DOCKER" "$@"
 // TestMakeCompose repeats the command after each kind of change to the clone. It runs the profile single, which starts quickly.
 func TestMakeCompose(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.copyClone()
 	c.run("rm", "-r", "bin")

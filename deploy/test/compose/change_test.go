@@ -77,7 +77,6 @@ func (c *composed) requireCompaction(port int) {
 // TestChangesThatPause applies the changes that must announce a pause.
 func TestChangesThatPause(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.env = append(c.env, patientLogin)
 	c.set("QUARTET_GATEWAYD_CORS", "https://app.example")
@@ -155,7 +154,6 @@ func (c *composed) protectAtOnce() {
 // TestChangesBesideFaults runs the command on a cluster that already has a problem, or whose last change was interrupted.
 func TestChangesBesideFaults(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newClone(t)
 	c.set("QUARTET_GATEWAYS", "3")
 	override := filepath.Join(c.root, "docker-compose.override.yml")

@@ -45,8 +45,7 @@ const (
 // patientLogin gives etcdctl more than its 2 s to log in, which bcrypt can exceed on a busy machine.
 const patientLogin = "ETCDCTL_DIAL_TIMEOUT=1m"
 
-// projects limits the parallel tests to two. All containers share one cgroup, which gets no more of a busy machine than a
-// single process does. For the same reason, a test that puts its cluster under load is not parallel.
+// projects limits the tests to two at a time. One test keeps more than a core busy, and Docker has addresses for only a few.
 var projects = make(chan struct{}, 2)
 
 // The offsets of a project's host ports.
@@ -318,9 +317,10 @@ func findCompose(t *testing.T) []string {
 	return nil
 }
 
-// newComposed returns a project that has neither an image nor containers yet. The end of the test deletes the project,
-// and each image whose name begins with that of the project's image.
+// newComposed makes the test parallel, and returns a project that has neither an image nor containers yet. The end of the
+// test deletes the project, and each image whose name begins with that of the project's image.
 func newComposed(t *testing.T) *composed {
+	t.Parallel()
 	projects <- struct{}{}
 	t.Cleanup(func() { <-projects })
 	ctx, cancel := context.WithTimeout(t.Context(), testWithin)

@@ -12,7 +12,6 @@ import (
 // After an edit, "make compose" without a usable Go must arrive at the same image.
 func TestFirstStart(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	base := c.image + "-golang"
 	c.run("deploy/test/compose/testdata/golang.sh", base)

@@ -38,7 +38,6 @@ func TestDrillRefusesBadInput(t *testing.T) {
 // TestDrills runs the drills on the default cluster.
 func TestDrills(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newClone(t)
 	c.env = append(c.env, "HOLD_SECONDS=2")
 	c.run("make", "compose")

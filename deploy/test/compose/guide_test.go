@@ -17,7 +17,6 @@ import (
 // TestGuide runs the guide's blocks, and checks that the console shows what the guide says.
 func TestGuide(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	if user := strings.TrimSpace(c.docker("inspect", "--format={{.Config.User}}", c.image)); user != "65532:65532" {
@@ -148,7 +147,6 @@ func (c *composed) startCompact() {
 // with build.sh, because the Dockerfile's base image cannot be pulled.
 func TestImageForEtcd(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image, regexp.MustCompile(`--target (\S+)`).FindStringSubmatch(c.blocks("Replace etcd's image")[0])[1])
 	c.env = append(c.env, "COMPOSE_FILE=deploy/test/compose/testdata/etcd.yml", "DATA="+filepath.Join(t.TempDir(), "data"))
@@ -169,7 +167,6 @@ func TestImageForEtcd(t *testing.T) {
 // and TLS. The application mounts only the CA's certificate, and has services with the plain names of Quartet's.
 func TestApplication(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	file, own := c.blocks("Add Quartet to your application")[0], []string{"nats", "backup", "prometheus", "gatewayd", "check"}

@@ -14,7 +14,6 @@ import (
 // It also applies a changed file with the command that "make compose" names.
 func TestInitialKeys(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.run("deploy/docker/build.sh", c.image)
 	c.copyClone()

@@ -17,7 +17,6 @@ import (
 // which starts quickly. A third clone follows the guide to a cluster of its own.
 func TestSecondClone(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newClone(t)
 	const start = "make compose ARGS=single"
 	first, second := filepath.Join(t.TempDir(), "one clone", c.name), filepath.Join(t.TempDir(), "another clone", c.name)

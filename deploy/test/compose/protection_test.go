@@ -13,7 +13,6 @@ import (
 // says. Last, it starts the other profiles with the same .env, which only its owner can read.
 func TestProtectedCluster(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newComposed(t)
 	c.env = append(c.env, patientLogin)
 	c.run("deploy/docker/build.sh", c.image)

@@ -17,7 +17,6 @@ import (
 // TestRepairs runs "make compose" on one cluster after faults that it must end, and after changes that it must refuse.
 func TestRepairs(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newClone(t)
 	c.configureNetwork(customSubnet + customOption + "name: " + c.name + "-custom")
 	c.requireEnding("The cluster is healthy.")
@@ -113,7 +112,6 @@ func (c *composed) interruptAt(text string) string {
 // TestChangeOfADependency changes a service of the user on which all members depend. Compose 2.26 would replace them with it.
 func TestChangeOfADependency(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newClone(t)
 	apply := func(port int) {
 		c.write(filepath.Join(c.root, "docker-compose.override.yml"), fmt.Sprintf(`services:

@@ -53,7 +53,6 @@ func TestResize(t *testing.T) {
 // TestResizeBesideFaults takes a cluster that starts with five members through the mistakes and faults that concern its size.
 func TestResizeBesideFaults(t *testing.T) {
 	tier.Compose.Require(t)
-	t.Parallel()
 	c := newClone(t)
 	c.resize(5)
 	c.step("start beside left members", c.startBesideLeftMembers)
