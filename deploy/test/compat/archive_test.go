@@ -33,7 +33,11 @@ func extractArchive(t *testing.T, archive, dir string) {
 			must(t, root.MkdirAll(entry.Name, mode.Perm()))
 			continue
 		}
-		if !mode.IsRegular() || entry.Linkname != "" {
+		if entry.Typeflag == tar.TypeLink { // a member has hard links to its placeholder
+			must(t, root.Link(entry.Linkname, entry.Name))
+			continue
+		}
+		if !mode.IsRegular() {
 			t.Fatalf("%s in %s is neither a file nor a directory", entry.Name, archive)
 		}
 		file, err := root.OpenFile(entry.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode.Perm())

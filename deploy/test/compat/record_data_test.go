@@ -38,11 +38,14 @@ func recordData(t *testing.T, program, source, dir string) {
 			c.start(t, program)
 			writeKeys(t, c.members[0].client)
 			writeUsers(t, c.members[0].client)
-			root := c.login(t, "root")
 			if c.mode != up { // up has no flag that shortens the log
 				// Once the log is truncated, a build cannot ignore the store and replay the log instead.
-				truncateLogs(t, c, root)
+				truncateLogs(t, c, c.members[0].client)
 			}
+			// With auth, a single member closes the peer port, at which truncateLogs asks for the status.
+			_, err := c.members[0].client.AuthEnable(t.Context())
+			must(t, err)
+			root := c.login(t, "root")
 			if f.dictionary() {
 				writeSimilarValues(t, c, root)
 			}
@@ -225,7 +228,7 @@ func backUpHistory(t *testing.T, c *cluster, f fixture, program string, root *cl
 	backup.stop(t)
 }
 
-// writeUsers adds users and roles, and enables authentication.
+// writeUsers adds users and roles.
 func writeUsers(t *testing.T, client *clientv3.Client) {
 	t.Helper()
 	ctx := t.Context()
@@ -241,7 +244,6 @@ func writeUsers(t *testing.T, client *clientv3.Client) {
 	check(client.UserAddWithOptions(ctx, "without-password", "", &clientv3.UserAddOptions{NoPassword: true}))
 	check(client.RoleGrantPermission(ctx, "historian", "history/", "history0", clientv3.PermissionType(clientv3.PermRead)))
 	check(client.RoleGrantPermission(ctx, "historian", "notes", "", clientv3.PermissionType(clientv3.PermReadWrite)))
-	check(client.AuthEnable(ctx))
 }
 
 // raiseAlarm raises NOSPACE for an ID that no member has. A member would disarm its own alarm,
