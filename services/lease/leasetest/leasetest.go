@@ -35,6 +35,8 @@ type Cluster struct {
 
 const (
 	patience = 20 * time.Second // of real time, for anything
+	// caseMax limits a whole case. Thousands of calls take minutes on a busy machine with the race detector.
+	caseMax = 10 * time.Minute
 	// expiryStep and changeStep are the time that passes between two looks at
 	// whether a lease is gone, or who is primary. The lessors' time may be made
 	// to run much faster than they talk to each other, so the latter is small.
@@ -61,7 +63,7 @@ func Run(t *testing.T, open func(t *testing.T) *Cluster) {
 		{"a message has a limit", tooMany},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(context.Background(), 3*patience)
+			ctx, cancel := context.WithTimeout(context.Background(), caseMax)
 			defer cancel()
 			c.test(&suite{t: t, Cluster: open(t), ctx: ctx})
 		})
