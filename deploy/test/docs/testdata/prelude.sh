@@ -6,6 +6,9 @@ ip link set lo up
 echo 50000 60999 >/proc/sys/net/ipv4/ip_local_port_range
 mkdir bin
 ln -s "$1" bin/quartet
+# On a busy machine, bcrypt can exceed the 2 s that etcdctl allows for a login. A later flag overrides this one.
+printf '#!/bin/sh\nexec %s --dial-timeout=20s "$@"\n' "$(command -v etcdctl)" >bin/etcdctl
+chmod +x bin/etcdctl
 PATH=$PWD/bin:$PATH
 
 eventually() { until "$@" >/dev/null 2>&1; do sleep 0.1; done; }
