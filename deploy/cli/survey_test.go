@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -72,6 +73,7 @@ func overviewOf(id string, epoch, history uint64, running int, kinds ...string) 
 }
 
 func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
+	t.Parallel() // it waits for a timeout
 	for name, c := range map[string]struct {
 		other *fixedOverview
 		want  string // how status begins its finding about the other endpoint
@@ -94,13 +96,17 @@ func TestStatusAndDoctorReportFromAnEndpointWithAQuorum(t *testing.T) {
 			t.Parallel()
 			serving := overviewOf("a", 1, 7, 2).serve(t)
 			other := c.other.serve(t)
+			var commands sync.WaitGroup // each command waits for a frozen endpoint, so they run at the same time
+			defer commands.Wait()
 			for _, endpoints := range []string{serving + "," + other, other + "," + serving} {
-				code, out := execute(t.Context(), "quartet", "status", endpoints)
-				out = strings.ReplaceAll(out, "\n  ", " ")
-				marks := strings.Count(out, "FAILING") + strings.Count(out, "DEGRADED")
-				if code != 0 || marks != min(len(c.want), 1) || !strings.Contains(out, strings.Replace(c.want, "%s", other, 1)) || strings.Contains(out, "force") {
-					t.Errorf("status exits with %d, and prints\n%s", code, out)
-				}
+				commands.Go(func() {
+					code, out := execute(t.Context(), "quartet", "status", endpoints)
+					out = strings.ReplaceAll(out, "\n  ", " ")
+					marks := strings.Count(out, "FAILING") + strings.Count(out, "DEGRADED")
+					if code != 0 || marks != min(len(c.want), 1) || !strings.Contains(out, strings.Replace(c.want, "%s", other, 1)) || strings.Contains(out, "force") {
+						t.Errorf("status exits with %d, and prints\n%s", code, out)
+					}
+				})
 			}
 			all, _ := diagnose(t, other, serving)
 			named := slices.ContainsFunc(all, func(f finding) bool { return f.Wrong && f.Check == "endpoint "+other })
