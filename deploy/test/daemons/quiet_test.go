@@ -203,19 +203,19 @@ func TestSilentGatewayDelaysThePurgeOfLargeEventsBriefly(t *testing.T) {
 
 // In simulated time only a timer takes time, so a call that takes none has waited for no timeout and no batch.
 func TestCallsThatNeedAQuietFollowerWaitForNoTimer(t *testing.T) {
-	for name, disturb := range map[string]func(*testCluster, *gateway){
-		"m1 is lost": func(c *testCluster, _ *gateway) {
+	for name, disturb := range map[string]func(*testing.T, *testCluster, *gateway){
+		"m1 is lost": func(_ *testing.T, c *testCluster, _ *gateway) {
 			c.calls.block(address(1)+peerpb.Peer_Send_FullMethodName, errBlocked)
 		},
-		"m2 is lost": func(c *testCluster, _ *gateway) {
+		"m2 is lost": func(_ *testing.T, c *testCluster, _ *gateway) {
 			c.calls.block(address(2)+peerpb.Peer_Send_FullMethodName, errBlocked)
 		},
-		"it sends outcomes": func(_ *testCluster, g *gateway) {
+		"it sends outcomes": func(_ *testing.T, _ *testCluster, g *gateway) {
 			g.calls.block(storeAddress(0)+storepb.Store_Outcomes_FullMethodName, errBlocked)
 		},
-		"it has the primary": func(c *testCluster, _ *gateway) {
+		"it has the primary": func(t *testing.T, c *testCluster, _ *gateway) {
 			c.members[0].stopLessor()
-			time.Sleep(10 * time.Second) // simulated; a follower's lessor becomes primary
+			eventually(t, "a follower's lessor is primary", func() bool { p := c.primaries(t); return len(p) == 1 && p[0] != 0 })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -225,7 +225,7 @@ func TestCallsThatNeedAQuietFollowerWaitForNoTimer(t *testing.T) {
 				// The loss of the primary lessor's member would need a takeover, which does wait for a timer.
 				eventually(t, "the leader's lessor is primary", func() bool { return slices.Equal(c.primaries(t), []int{0}) })
 				writeUntilQuiet(t, g.conn(t), g)
-				disturb(c, g)
+				disturb(t, c, g)
 				defer c.calls.unblock()
 				began := time.Now()
 				put(t, g.conn(t), "k", "v")
