@@ -95,6 +95,7 @@ func (m *machine) supervise() {
 	}
 }
 
+// run runs one process, reports an unexpected end, and discards the volume that the process has kept.
 func (m *machine) run(p *process) {
 	err := p.run()
 	if !p.killed.Load() {
@@ -107,6 +108,7 @@ func (m *machine) run(p *process) {
 		}
 		m.killProcess(p) // the next process needs the locks that this one has left
 	}
+	<-p.alive.Done() // the process may have ended by itself while a kill is still copying the volume
 	p.disk.volume.discard()
 }
 
