@@ -87,7 +87,15 @@ type budgeted struct {
 	revisions []*buspb.Revision // from revision 1
 }
 
-func onEachPath(t *testing.T, test func(t *testing.T, g *budgeted)) { onPaths(t, paths, test) }
+// onEachPath runs a test on all paths, or with -short on plain gRPC and JSON.
+func onEachPath(t *testing.T, test func(t *testing.T, g *budgeted)) {
+	t.Helper()
+	selected := paths
+	if testing.Short() {
+		selected = map[string]path{"gRPC": paths["gRPC"], "JSON": paths["JSON"]}
+	}
+	onPaths(t, selected, test)
+}
 
 // onPaths runs a test in simulated time. Afterwards all memory must be released.
 func onPaths(t *testing.T, paths map[string]path, test func(t *testing.T, g *budgeted)) {
