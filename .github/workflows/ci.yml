@@ -54,7 +54,6 @@ jobs:
     # The part kubernetes needs cgroup v1, which GitHub's runners lack. It fails unless the repository's variable
     # KUBERNETES_RUNNER is the label of a runner with cgroup v1, Docker, apt and sudo.
     runs-on: ${{ matrix.name == 'kubernetes' && vars.KUBERNETES_RUNNER || 'ubuntu-24.04' }}
-    # With a cold build cache, .ci/run takes about 30 minutes.
     timeout-minutes: ${{ matrix.name == 'run' && 90 || 360 }}
     container:
       # Debian 12 has etcd 3.4, and the version of protoc that the generated files name.
